@@ -17,7 +17,7 @@ export interface ActiveRun {
 /** A finished run. */
 export interface EndedRun extends Omit<ActiveRun, "until"> {
   readonly endedAt: number;
-  /** `"lost"` means that its process crashed or was partitioned. */
+  /** `"lost"` means that its process crashed, was partitioned or aborted it. */
   readonly outcome: "done" | "failed" | "lost";
   /** The error of a failed run. */
   readonly error?: string;

@@ -192,12 +192,21 @@ export class Runner {
     over.abort();
     forgetAborted(this.closing.signal, closing);
     const isRefused = await holding;
-    // A callback that may have stopped on lease loss has not completed the run. After a refused
-    // renewal, `end` records no outcome but frees the lease left by a removal.
-    const isLost = isSignalUsed && signal.aborted && signal.reason !== this.closing.signal.reason;
-    // A failure during shutdown is often not the callback's fault.
-    const isExcused = error !== null && this.isNodeClosing && !this.closing.signal.aborted;
-    if (isRefused || !(isLost || isExcused)) await this.send({ type: "end", token, error });
+    // A callback that may have stopped on its signal has not completed the run, and a failure
+    // during shutdown is often not the callback's fault.
+    const isLost = (isSignalUsed && signal.aborted) || (error !== null && this.isNodeClosing);
+    // After a refused renewal, `end` records no outcome but frees the lease left by a removal.
+    if (isRefused || !isLost || (await this.giveUp(token)))
+      await this.send({ type: "end", token, error });
+  }
+
+  /**
+   * Lets the lease of a closed runner's run expire at once, so that the next poll of any process
+   * finds the run lost. Returns whether the renewal was refused.
+   */
+  private async giveUp(token: number): Promise<boolean> {
+    if (!this.closing.signal.aborted) return false;
+    return (await this.send({ type: "renew", token, lease: 1 }))?.run === null;
   }
 
   /**

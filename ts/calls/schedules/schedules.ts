@@ -107,7 +107,7 @@ export class Schedules {
 
   /**
    * Stops running schedules in this process; other processes continue. Aborts the signals of runs
-   * in progress and waits for them to finish.
+   * in progress and waits for them to finish. A run that has read its signal counts as lost.
    */
   async close(): Promise<void> {
     // As an event handler it receives arbitrary arguments, so only a schedule name is rejected.

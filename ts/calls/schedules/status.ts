@@ -15,7 +15,7 @@ export interface RunStanding {
 /** The status of a finished run. */
 export interface EndedRunStanding extends RunStanding {
   readonly endedAt: string;
-  /** `"lost"` means that its process crashed or was partitioned. */
+  /** `"lost"` means that its process crashed, was partitioned or aborted it. */
   readonly outcome: EndedRun["outcome"];
   /** The error of a failed run. */
   readonly error?: string;

@@ -6,7 +6,9 @@ import {
   type ScheduleResult,
   scheduleModule,
 } from "../../../../ts/calls/schedules/module.ts";
+import type { ScheduledRun } from "../../../../ts/calls/schedules/runner.ts";
 import { Schedules } from "../../../../ts/calls/schedules/schedules.ts";
+import { checkTiming } from "../../../../ts/calls/schedules/timing.ts";
 import { type CommandContext, RaftKVError } from "../../../../ts/index.ts";
 import { eventually, sleep } from "../../../integration/node/support/waiting.ts";
 
@@ -48,6 +50,10 @@ function aborted(signal: AbortSignal): Promise<unknown> {
   return new Promise((resolve) => signal.addEventListener("abort", resolve));
 }
 
+function fail(): never {
+  throw new Error("aborted");
+}
+
 it("returns a run granted after close without starting it", async () => {
   const harness = new ScheduleHarness();
   let closing: Promise<void> | undefined;
@@ -67,6 +73,42 @@ it("returns a run granted after close without starting it", async () => {
   const times: number[] = [];
   await harness.open().run("tidy", OFTEN, (run) => times.push(run.due.getTime()));
   expect(await eventually("the run elsewhere", () => times[0])).toBe(due);
+});
+
+it.each([
+  ["returns on its signal", "run", "lost", (run: ScheduledRun) => aborted(run.signal)],
+  ["throws on its signal", "run", "lost", (run: ScheduledRun) => aborted(run.signal).then(fail)],
+  ["returns on its signal", "skip", "lost", (run: ScheduledRun) => aborted(run.signal)],
+  ["ignores its signal", "run", "done", (_: ScheduledRun, closed: Promise<void>) => closed],
+] as const)("closes during a run that %s, with missed: %s", async (_, missed, outcome, work) => {
+  const harness = new ScheduleHarness();
+  const timing = { every: 3_600_000, missed };
+  const due = Date.now();
+  harness.schedule = {
+    timing: checkTiming(timing),
+    next: due,
+    token: 1,
+    running: null,
+    last: null,
+  };
+  // The lease outlasts the test, so only a lease that was given up lets the run be repeated.
+  const jobs = harness.open(undefined, 600_000);
+  let finish = () => {};
+  const closed = new Promise<void>((resolve) => {
+    finish = resolve;
+  });
+  await jobs.run("tidy", timing, (run) => work(run, closed));
+  await eventually("a run", () => harness.schedule?.running?.token);
+  const closing = jobs.close();
+  finish();
+  await closing;
+  const repeats: number[] = [];
+  await harness.open().run("tidy", timing, (run) => {
+    repeats.push(run.due.getTime());
+    return aborted(run.signal);
+  });
+  expect(await eventually("an outcome", () => harness.schedule?.last?.outcome)).toBe(outcome);
+  expect(repeats).toEqual(outcome === "lost" && missed === "run" ? [due] : []);
 });
 
 it("does not start a run that was taken over before the reply arrived", async () => {
