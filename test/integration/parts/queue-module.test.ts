@@ -1,8 +1,10 @@
 /** The rules of a queue, on a clock that the tests set. */
 import { expect, it } from "vitest";
+import { assignTask, createArchive, hasOpenTask } from "../../../ts/parts/queue/archive/moves.ts";
 import { newJob } from "../../../ts/parts/queue/job.ts";
 import { type AddResult, type QueueCommand, queueModule } from "../../../ts/parts/queue/module.ts";
 import { readRecord } from "../../../ts/parts/queue/record.ts";
+import { emptyQueue } from "../../../ts/parts/queue/state.ts";
 import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 import { LEASE, NO_OUTCOMES, QueueHarness, START, type TestJob } from "./queue-harness.ts";
 
@@ -16,6 +18,19 @@ it("counts due jobs as waiting even when no worker polls", () => {
   for (const time of [0, 1, 10, 49, 50]) {
     queue.now = START + time;
     expect(queue.counts).toMatchObject({ waiting: time, delayed: 50 - time });
+  }
+});
+
+it("reassigns a task of the archive after a second, or if the clock has gone back", () => {
+  const state = emptyQueue(START);
+  // A queue that had jobs before it had an archive needs a migration.
+  state.next = 2;
+  createArchive(state);
+  expect(assignTask(state, START)).toBe(true);
+  expect([hasOpenTask(state, START + 999), assignTask(state, START + 999)]).toEqual([false, false]);
+  for (const now of [START + 1_000, START - HOUR]) {
+    expect([hasOpenTask(state, now), assignTask(state, now)]).toEqual([true, true]);
+    expect(assignTask(state, now)).toBe(false);
   }
 });
 

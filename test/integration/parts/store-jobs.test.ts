@@ -54,6 +54,41 @@ it("adds a job exactly if the transaction commits, on the store's own node", asy
   expect(sent).toEqual(["first", "last"]);
 });
 
+it("gives an id to the job that was committed first", async () => {
+  await using store = await openStore({ dataDir: ":memory:" });
+  const mails = await openQueue<string>("mails", { kv: store.kv });
+  const other = await openQueue<string>("mails", { kv: store.kv });
+  const enqueue = (data: string, id: string) => store.atomic().enqueue(mails, data, { id });
+  for (const round of range(0, 10)) {
+    const [a, b, c] = [`a${round}`, `b${round}`, `c${round}`];
+    await enqueue("first", a).commit();
+    expect(await other.add("later", { id: a })).toEqual({ id: a, added: false });
+    await enqueue("first", b).commit();
+    expect(await mails.addMany([{ data: "later", id: b }])).toEqual([{ id: b, added: false }]);
+    const preparedEarlier = enqueue("later", c);
+    await enqueue("first", c).commit();
+    await preparedEarlier.commit();
+  }
+  const { jobs } = await mails.list("waiting");
+  expect(jobs.map(({ data }) => data)).toEqual(range(0, 30).map(() => "first"));
+});
+
+it("counts each job once while it moves from its transaction into the queue", async () => {
+  await using store = await openStore({ dataDir: ":memory:" });
+  const mails = await openQueue<number>("mails", { kv: store.kv });
+  for (const round of range(1, 21)) {
+    const operation = store.atomic();
+    for (const job of range(0, 5)) operation.enqueue(mails, job);
+    await operation.commit();
+    let isMoved = false;
+    const moving = mails.get("none").finally(() => {
+      isMoved = true;
+    });
+    while (!isMoved) expect((await mails.counts()).waiting).toBe(5 * round);
+    await moving;
+  }
+});
+
 it("names the failed step, also among concurrent operations, and still equals { ok: false }", async () => {
   const store = await openStore({ kv: (await openNode()).kv, policy: FOUR_SHARDS });
   const failAt = (failing: number) => {

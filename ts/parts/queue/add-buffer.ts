@@ -148,10 +148,10 @@ export class AddBuffer {
 }
 
 /** Marks an error as "not applied": the failed command did not contain these jobs. */
-function notAdded(cause: unknown): unknown {
+export function notAdded(cause: unknown): unknown {
   if (!(cause instanceof RaftKVError) || cause.outcome === "not applied") return cause;
   const { code, action, keyspace } = cause;
-  const message = `The jobs were not added: the queue failed with ${code} while they waited for space. See the cause.`;
+  const message = `The jobs were not added: the queue failed with ${code} while they waited to enter it. See the cause.`;
   return new RaftKVError(code, message, { cause, action, keyspace, outcome: "not applied" });
 }
 

@@ -1,9 +1,9 @@
 /** A process's access to a queue. */
 import { pause } from "../../base/flow/deadline.ts";
 import { RaftKVError } from "../../node/core-api.ts";
-import { AddBuffer } from "./add-buffer.ts";
+import { AddBuffer, notAdded } from "./add-buffer.ts";
 import { Archive, hasArchive, type Step } from "./archive/archive.ts";
-import { Inbox } from "./archive/inbox.ts";
+import { Inbox, type InboxCounts } from "./archive/inbox.ts";
 import { HEAD_KEY, RESTORE_KEY } from "./archive/keys.ts";
 import { JobLookup, type Located } from "./archive/lookup.ts";
 import { Cancellations } from "./cancellations.ts";
@@ -19,6 +19,8 @@ const UPGRADE_INTERVAL_MS = 1_000;
 const FULL_POLL_MS = 10;
 /** Bounds the time that a read spends on loading due jobs. Workers load the rest. */
 const DUE_LOADS_MAX = 25;
+/** Bounds the repetitions of a count that moves keep outdating. */
+const RECOUNTS_MAX = 3;
 
 /** Adds jobs in call order, and does the maintenance that the head assigns to this process. */
 export class QueueStore extends QueueConnection {
@@ -97,15 +99,30 @@ export class QueueStore extends QueueConnection {
     return true;
   }
 
-  /** Counts all jobs without writing. A job that leaves the inbox meanwhile may be counted twice. */
+  /** Counts all jobs without writing. */
   async counts(): Promise<QueueCounts | undefined> {
     const view = await this.view({ view: "archive" });
     if (!hasArchive(view)) return this.query("counts");
-    const inbox = await this.inbox.count();
-    const counts = (await this.query("counts")) as QueueCounts;
+    const [counts, inbox] = await this.countHeadAndInbox(view.version);
     const due = view.hasDueJobs ? Math.min(counts.delayed, await this.lookup.countDue(view)) : 0;
     const waiting = counts.waiting + inbox.waiting + due;
     return { ...counts, waiting, delayed: counts.delayed + inbox.delayed - due };
+  }
+
+  /**
+   * Jobs move only from the inbox to the head, so reading the head first counts none twice. A job
+   * that moves in between is missed, so the count is repeated if the archive's version has changed.
+   */
+  private async countHeadAndInbox(since: number): Promise<[QueueCounts, InboxCounts]> {
+    const countHead = () => this.query("counts") as Promise<QueueCounts>;
+    for (let [version, left] = [since, RECOUNTS_MAX]; ; left--) {
+      const head = await countHead();
+      const inbox = await this.inbox.count();
+      if (inbox.waiting + inbox.delayed === 0) return [await countHead(), inbox];
+      const after = await this.view({ view: "archive" });
+      if (left === 0 || !hasArchive(after) || after.version === version) return [head, inbox];
+      ({ version } = after);
+    }
   }
 
   /** Moves the jobs in the inbox, and archived ones that are due, to where a listing finds them. */
@@ -153,8 +170,9 @@ export class QueueStore extends QueueConnection {
   /** Adds jobs and returns their numbers. @throws `OVERLOADED` */
   add(jobs: readonly NewJob[]): Promise<readonly number[]> {
     const { removals, openAdds } = this;
-    const earlier =
-      removals.size === 0 ? [] : customIds(jobs).flatMap((id) => removals.get(id) ?? []);
+    const ids = customIds(jobs);
+    const earlier = removals.size === 0 ? [] : ids.flatMap((id) => removals.get(id) ?? []);
+    if (ids.length > 0) earlier.push(this.admitCommitted());
     if (this.enabling !== undefined) earlier.push(this.enabling);
     const ready = earlier.length === 0 ? undefined : Promise.all(earlier);
     const result = this.entering.run(ready, () => this.adds.add(jobs));
@@ -162,6 +180,15 @@ export class QueueStore extends QueueConnection {
     openAdds.add(result);
     result.then(close, close);
     return result;
+  }
+
+  /** A job in the inbox owns its id, but the head can only reject a duplicate once it has the job. */
+  private async admitCommitted(): Promise<void> {
+    try {
+      await (this.hasArchive ? this.inbox.drain() : this.emptyInbox());
+    } catch (error) {
+      throw notAdded(error);
+    }
   }
 
   /** Runs `work` after the earlier adds. */

@@ -27,6 +27,12 @@ const COLLECTING_FACTOR = 10;
 /** How long a producer polls after preparing a job. Its transaction may still be retrying. */
 const EXPECTING_MS = 10_000;
 
+/** The numbers of jobs in the inbox. */
+export interface InboxCounts {
+  readonly waiting: number;
+  readonly delayed: number;
+}
+
 /** Prepares inbox jobs and moves them to the head. */
 export class Inbox {
   private readonly connection: QueueConnection;
@@ -100,7 +106,7 @@ export class Inbox {
   }
 
   /** Counts the jobs in the inbox. */
-  async count(): Promise<{ waiting: number; delayed: number }> {
+  async count(): Promise<InboxCounts> {
     const counts = { waiting: 0, delayed: 0 };
     const range = { prefix: ["inbox"], limit: MOVE_KEYS_MAX };
     for await (const { key } of this.connection.scan<InboxKey>(range)) {
@@ -148,9 +154,25 @@ export class Inbox {
     const values = await Promise.all(keys.map((key) => connection.query<InboxJob>("value", key)));
     const jobs = values.filter((value) => value !== undefined);
     if (jobs.length === 0) return "outdated";
-    const idOf = ({ job }: InboxJob) => unpackJob(job)[1] as string;
     const taken = new Set(view.idsVersion === 0 ? [] : await archive.takenIds(jobs.map(idOf)));
-    const added = jobs.filter((job) => !taken.has(idOf(job)));
+    const added = firstOfEachId(jobs).filter((job) => !taken.has(idOf(job)));
     return archive.move(view, { added }, keys.map(deleteOf));
   };
+}
+
+function idOf({ job }: InboxJob): string {
+  return unpackJob(job)[1] as string;
+}
+
+/**
+ * Keeps the job that was committed first among those with one id. Key order would not do: it tells
+ * when a job was prepared, by its producer's clock.
+ */
+function firstOfEachId(jobs: readonly InboxJob[]): InboxJob[] {
+  const owners = new Map<string, InboxJob>();
+  for (const job of jobs) {
+    const owner = owners.get(idOf(job));
+    if (owner === undefined || job.addedAt < owner.addedAt) owners.set(idOf(job), job);
+  }
+  return jobs.filter((job) => owners.get(idOf(job)) === job);
 }

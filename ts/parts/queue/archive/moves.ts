@@ -135,7 +135,13 @@ export function needsEviction(state: QueueState): boolean {
 
 /** Whether there is a task that no process is working on. */
 export function hasOpenTask(state: QueueState, now: number): boolean {
-  return (state.archive?.assignedUntil ?? now + 1) <= now && nextTask(state, now) !== null;
+  const { archive } = state;
+  return archive !== undefined && !isAssigned(archive, now) && nextTask(state, now) !== null;
+}
+
+/** An assignment also ends if the clock has gone back, as a restore into another cluster can do. */
+function isAssigned({ assignedUntil }: ArchiveState, now: number): boolean {
+  return assignedUntil > now && assignedUntil <= now + ASSIGNMENT_MS;
 }
 
 /** Assigns open tasks to the calling process. Returns `undefined` if there is no archive. */
@@ -143,7 +149,7 @@ export function assignTask(state: QueueState, now: number): boolean | undefined 
   const { archive } = state;
   if (archive === undefined) return undefined;
   const hasTask = nextTask(state, now) !== null;
-  if (hasTask && archive.assignedUntil > now) return false;
+  if (hasTask && isAssigned(archive, now)) return false;
   archive.assignedUntil = hasTask ? now + ASSIGNMENT_MS : 0;
   return hasTask;
 }
@@ -244,8 +250,7 @@ export function applyMove(state: QueueState, move: Move, now: number): void {
   // Whoever performs a task continues with the next. Other moves must not extend the assignment,
   // because the assigned process may have died.
   if (nextTask(state, now) === null) archive.assignedUntil = 0;
-  else if (isMaintenance && archive.assignedUntil > now)
-    archive.assignedUntil = now + ASSIGNMENT_MS;
+  else if (isMaintenance && isAssigned(archive, now)) archive.assignedUntil = now + ASSIGNMENT_MS;
 }
 
 function performs({ evicted, floors, summary }: Move, task: Task | null): boolean {
