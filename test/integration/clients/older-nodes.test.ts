@@ -33,13 +33,15 @@ async function joinAsOlder(seed: string): Promise<RaftKVNode> {
   return node;
 }
 
-it("the base level is enabled at its first use, also by a client", async () => {
+it("transactions are enabled at their first use, also by a client, and not by a level", async () => {
   const { member, seeds } = await startMembers(1);
   const { features } = gatewayCoreOf(await newClient(seeds));
-  expect(coreOf(member).features.isEnabled()).toBe(false);
-  await features.require();
-  expect(features.isEnabled()).toBe(true);
-  expect(gatewayCoreOf(await newClient(seeds)).features.isEnabled()).toBe(true);
+  await member.kv.openKeyspace("ordered", counterModule, null, ONE_SHARD, { ordered: true });
+  await features.require(FEATURE_LEVEL);
+  expect(await coreOf(member).features.mayHaveTransactions()).toBe(false);
+  await features.enableTransactions();
+  expect(features.hasTransactions()).toBe(true);
+  expect(gatewayCoreOf(await newClient(seeds)).features.hasTransactions()).toBe(true);
 });
 
 it("members and clients cannot enable a level while an older node is in the cluster", async () => {

@@ -27,7 +27,7 @@ export interface RouterContext {
   readonly host: Host;
   readonly calls: NodeRpc;
   readonly reads: Reads;
-  readonly features: { isEnabled(): boolean; require(): Promise<void> };
+  readonly features: { hasTransactions(): boolean; enableTransactions(): Promise<void> };
   /** The router of the member that this process runs beside its client, if any. */
   localMember(): TransactionRouter | undefined;
   /** The known reason why a keyspace cannot be served. */
@@ -125,7 +125,7 @@ export class TransactionRouter implements TransactionPeers {
     const shard = replica.machine;
     if (!(shard instanceof NativeShard)) return LEGACY;
     try {
-      if (!features.isEnabled()) await features.require();
+      if (!features.hasTransactions()) await features.enableTransactions();
       // A failure or a dry run is answered from the keys' values, without the log.
       if ("keys" in request && !replica.canRead()) await replica.readable();
       if (host.replica(group) !== replica || !replica.whole) return ELSEWHERE;

@@ -50,7 +50,7 @@ export type FleetCommand =
     }
   /** Makes an orphan replica the only member of a lost group. */
   | { readonly type: "adoptStray"; readonly group: number; readonly node: number }
-  /** Enables transactions and ordered keyspaces for good. Refused unless all nodes support them. */
+  /** Enables transactions for good. Refused unless all nodes support them. */
   | { readonly type: "enableTransactions" }
   /** Enables a level above the base level for good. Refused unless all nodes have it. */
   | { readonly type: "enableFeatureLevel"; readonly level: number }

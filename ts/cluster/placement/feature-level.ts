@@ -7,6 +7,7 @@
  * | 1 | 0.2.0 with directory format 7 | transactions and ordered keyspaces |
  * | 2 | 0.3.0 | feature levels, and jobs with values that are not JSON |
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
+ * | 4 | 0.5.0 | levels that leave transactions off |
  */
 import type { FleetNode, FleetState } from "./state.ts";
 
@@ -15,7 +16,9 @@ export const BASE_FEATURE_LEVEL = 1;
 /** The level from which members report their load for the automatic policy. Never enabled for it. */
 export const AUTOMATIC_POLICY_LEVEL = 3;
 /** The level of this release. */
-export const FEATURE_LEVEL = 3;
+export const FEATURE_LEVEL = 4;
+/** Up to this level, that of 0.4.0, enabling a level also enables transactions. Logs replay so. */
+export const LAST_LEVEL_WITH_TRANSACTIONS = 3;
 
 /**
  * Announced beside the level, because base-level nodes read these instead. Every node that passes

@@ -17,7 +17,12 @@ import type {
   RemoveGroup,
   SetGroupOptions,
 } from "./commands.ts";
-import { BASE_FEATURE_LEVEL, enabledFeatureLevel, nodesBlocking } from "./feature-level.ts";
+import {
+  BASE_FEATURE_LEVEL,
+  enabledFeatureLevel,
+  LAST_LEVEL_WITH_TRANSACTIONS,
+  nodesBlocking,
+} from "./feature-level.ts";
 import type { FleetGroup } from "./group.ts";
 import { adoptOrphan, recordRewind } from "./lost-nodes.ts";
 import { applyNodeCommand, dropIfUnreferenced } from "./node-commands.ts";
@@ -106,7 +111,7 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
     case "adoptStray":
       return [{ ok: true }, adoptOrphan(state, command.group, command.node)];
     case "enableTransactions":
-      return enableFeatureLevel(state, BASE_FEATURE_LEVEL);
+      return enableTransactions(state);
     case "enableFeatureLevel":
       return enableFeatureLevel(state, command.level);
     case "balance":
@@ -135,7 +140,16 @@ function enableFeatureLevel(state: FleetState, level: number): Outcome {
   if (nodesBlocking(state.nodes.values(), level).length > 0) return refuseUnknownCommand(state);
   if (level <= enabledFeatureLevel(state)) return [{ ok: true }, state];
   const raised = level > BASE_FEATURE_LEVEL && { featureLevel: level };
-  return [{ ok: true }, { ...state, transactionsEnabled: true, ...raised }];
+  const implied = level <= LAST_LEVEL_WITH_TRANSACTIONS && { transactionsEnabled: true as const };
+  return [{ ok: true }, { ...state, ...implied, ...raised }];
+}
+
+/** Transactions need the base level, which a higher level includes. */
+function enableTransactions(state: FleetState): Outcome {
+  if (enabledFeatureLevel(state) > LAST_LEVEL_WITH_TRANSACTIONS) {
+    return [{ ok: true }, { ...state, transactionsEnabled: true }];
+  }
+  return enableFeatureLevel(state, BASE_FEATURE_LEVEL);
 }
 
 function answerFleetQuery(state: FleetState, query: FleetQuery): FleetAnswer {

@@ -64,7 +64,7 @@ export interface FleetState {
   readonly lost: ReadonlyMap<number, string>;
   /** A release without the safe placement rules would compute other targets from the fleet's log. */
   readonly needsSafePlacement?: true;
-  /** Transactions and ordered keyspaces may be in use, so nodes without them cannot join. */
+  /** Transactions may be in use, so a backup needs a cut. */
   readonly transactionsEnabled?: true;
   /** Read through `enabledFeatureLevel`. */
   readonly featureLevel?: number;

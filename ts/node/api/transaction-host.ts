@@ -43,7 +43,7 @@ export class NodeTransactionHost implements TransactionHost {
 
   enable(): Promise<void> | undefined {
     const { features } = this.endpoint.gateway().core;
-    return features.isEnabled() ? undefined : features.require();
+    return features.hasTransactions() ? undefined : features.enableTransactions();
   }
 
   async openIds(): Promise<PlannedKeyspace> {

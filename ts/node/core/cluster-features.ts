@@ -1,4 +1,4 @@
-/** Gates new behavior on the cluster's feature level. */
+/** Gates new behavior on the cluster's feature level, and turns transactions on. */
 
 import { RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
@@ -17,12 +17,14 @@ import type { FleetNode } from "../../cluster/placement/state.ts";
 const ENABLE_CALL = "enableTransactions";
 /** The levels that a client may ask for. */
 const LEVELS = Array.from({ length: FEATURE_LEVEL }, (_, below) => below + 1);
+/** Takes the place of a level in a request to enable transactions. */
+const TRANSACTIONS = 1;
 
 /** Dependencies of `ClusterFeatures`. */
 export interface ClusterFeaturesPorts {
   /** Reads the fleet's nodes linearizably. Only members may. */
   latestNodes(): Promise<readonly FleetNode[]>;
-  /** Reads linearizably whether any level is enabled. Only members may. */
+  /** Reads linearizably whether transactions are enabled. Only members may. */
   latestSwitch(): Promise<unknown>;
   isReachable(node: number): boolean;
   /** Reports that this node's copy of the fleet may be stale. */
@@ -35,8 +37,8 @@ export interface ClusterFeaturesPorts {
  * - A message that an older member would reject or ignore needs `isSupported`.
  * - Anything that an older member would misread in a log or snapshot needs `isEnabled`, after
  *   `require`. Enabling a level rules out a downgrade, so it waits for the first use.
- * - The base level waits for its first use too. Until then a backup needs no cut, so it survives a
- *   failover without starting over, and a CLI that takes no cut can make one.
+ * - Transactions have a switch of their own, which also waits for the first use. Until then a
+ *   backup needs no cut, so it survives a failover without starting over.
  * - Clients announce no level. Members must keep serving those of the base level.
  */
 export class ClusterFeatures {
@@ -44,6 +46,8 @@ export class ClusterFeatures {
   private readonly ports: ClusterFeaturesPorts;
   /** The level that the fleet has confirmed, although the local copy may not show it yet. */
   private confirmed = 0;
+  /** The same for transactions. */
+  private hasConfirmedTransactions = false;
   /** The level that the data directory's format requires. */
   private recorded = BASE_FEATURE_LEVEL;
   private readonly enabling = new Map<number, Promise<void>>();
@@ -54,8 +58,8 @@ export class ClusterFeatures {
     this.core = core;
     this.ports = ports;
     const enableForClient = async (asked: unknown) => {
-      const level = LEVELS.find((known) => known === asked) ?? BASE_FEATURE_LEVEL;
-      await this.require(level);
+      const level = LEVELS.find((known) => known === asked) ?? TRANSACTIONS;
+      await (level === TRANSACTIONS ? this.enableTransactions() : this.require(level));
       return level;
     };
     core.calls.handle(ENABLE_CALL, ({ level }) => enableForClient(level), { fromClients: true });
@@ -79,16 +83,28 @@ export class ClusterFeatures {
   }
 
   /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */
-  isEnabled(level: number = BASE_FEATURE_LEVEL): boolean {
+  isEnabled(level: number): boolean {
     return this.confirmed >= level || enabledFeatureLevel(this.core.fleet) >= level;
+  }
+
+  /** Whether this node knows that transactions are enabled. It may lag behind other nodes. */
+  hasTransactions(): boolean {
+    return this.hasConfirmedTransactions || this.core.fleet.transactionsEnabled === true;
+  }
+
+  /** Enables transactions for good, if necessary. @throws as `require` */
+  async enableTransactions(): Promise<void> {
+    if (this.hasTransactions()) return;
+    await this.enableOnce(TRANSACTIONS);
+    this.hasConfirmedTransactions = true;
   }
 
   /**
    * False only if transactions were still off when this was called. If the fleet is unavailable,
    * they count as enabled. Only members may call this.
    */
-  async mayBeEnabled(): Promise<boolean> {
-    if (this.isEnabled()) return true;
+  async mayHaveTransactions(): Promise<boolean> {
+    if (this.hasTransactions()) return true;
     try {
       return (await this.ports.latestSwitch()) === true;
     } catch {
@@ -103,14 +119,8 @@ export class ClusterFeatures {
    * @throws `UPGRADE_REQUIRED` if any member, reachable or not, lacks the level.
    * @throws `NO_LEADER` or `TIMEOUT` if the fleet is unavailable. The outcome is "not applied".
    */
-  require(level: number = BASE_FEATURE_LEVEL): Promise<void> {
-    if (this.isEnabled(level)) return Promise.resolve();
-    let attempt = this.enabling.get(level);
-    if (attempt === undefined) {
-      attempt = this.enable(level).finally(() => this.enabling.delete(level));
-      this.enabling.set(level, attempt);
-    }
-    return attempt;
+  require(level: number): Promise<void> {
+    return this.isEnabled(level) ? Promise.resolve() : this.enableOnce(level);
   }
 
   /**
@@ -126,6 +136,15 @@ export class ClusterFeatures {
       this.recorded = BASE_FEATURE_LEVEL;
       if (core.isOpen) core.warn("could not raise the data directory's format", error);
     });
+  }
+
+  private enableOnce(level: number): Promise<void> {
+    let attempt = this.enabling.get(level);
+    if (attempt === undefined) {
+      attempt = this.enable(level).finally(() => this.enabling.delete(level));
+      this.enabling.set(level, attempt);
+    }
+    return attempt;
   }
 
   private async enable(level: number): Promise<void> {
@@ -145,12 +164,13 @@ export class ClusterFeatures {
       // After an upgrade by stopping all nodes, a node that is still down blocks only level 1.
       const target = older.length === 0 ? level : Math.max(level, BASE_FEATURE_LEVEL + 1);
       if (nodesBlocking(nodes, target).length > 0) throw upgradeRequired(older);
-      const { ok } = await this.core.fleetRequest(
-        target === BASE_FEATURE_LEVEL
-          ? { type: "enableTransactions" }
-          : { type: "enableFeatureLevel", level: target },
-      );
-      if (ok) return;
+      if (target !== TRANSACTIONS) {
+        const { ok } = await this.core.fleetRequest({ type: "enableFeatureLevel", level: target });
+        if (!ok) continue;
+      }
+      if (level !== TRANSACTIONS) return;
+      await this.core.fleetRequest({ type: "enableTransactions" });
+      if ((await this.ports.latestSwitch()) === true) return;
     }
   }
 

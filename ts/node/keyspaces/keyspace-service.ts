@@ -168,7 +168,6 @@ export class KeyspaceService extends KeyspaceAccess {
     this.checkShardNamesFree(name);
     const own = pickOverrides(options);
     checkElectionTimeout(this.core.settings, own);
-    if (options.ordered) await this.core.features.require();
     await this.directory({
       type: "register",
       name,
@@ -194,7 +193,6 @@ export class KeyspaceService extends KeyspaceAccess {
   async order(name: string): Promise<void> {
     const { settings, shards } = this.requireEntry(name);
     if (settings.ordered) return;
-    await this.core.features.require();
     if (settings.isKept !== true || shards.some(({ isToConvert }) => isToConvert)) {
       const message = `keyspace ${name} uses the legacy format, which has no ordered index. It migrates automatically: open it with { ordered: true } afterwards`;
       throw new RaftKVError("UPGRADE_REQUIRED", message, { keyspace: name });

@@ -110,7 +110,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   mayHaveTransactions(): Promise<boolean> {
-    return this.core.features.mayBeEnabled();
+    return this.core.features.mayHaveTransactions();
   }
 
   directory(): DirectoryState {

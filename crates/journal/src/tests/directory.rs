@@ -44,12 +44,12 @@ fn a_closed_directory_can_be_reopened_immediately() {
 fn another_format_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     drop(Journal::open(in_folder(&folder)).unwrap());
-    for found in [0, 10] {
+    for found in [0, 11] {
         std::fs::write(folder.path().join("data/format"), format!("{found}\n")).unwrap();
         let refused = Journal::open(in_folder(&folder)).map(drop);
         let Err(JournalError::FormatVersion {
             found: reported,
-            supported: 9,
+            supported: 10,
         }) = refused
         else {
             panic!("{refused:?}");
@@ -97,7 +97,7 @@ fn opening_raises_an_older_format_and_keeps_that_of_a_feature_level() {
     std::fs::write(&path, "2\n").unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert_eq!(format(), "7\n");
-    for level in [0, 4, u32::MAX] {
+    for level in [0, 5, u32::MAX] {
         assert!(journal.require_feature_level(level).is_err());
     }
     for level in [2, 1] {

@@ -38,7 +38,7 @@ it("indexes an existing keyspace while it is written, and shows the progress", a
   const node = await openNode({ ...QUICK, dataDir, durability: "buffered" });
   const map = await node.kv.openKeyspace("map", mapModule, null, ONE_SHARD);
   await fill(map, range(0, 6_000));
-  expect(coreOf(node).features.isEnabled()).toBe(false);
+  expect(coreOf(node).features.hasTransactions()).toBe(false);
 
   const steps = holdIndexSteps();
   const events: IndexProgress[] = [];
@@ -173,7 +173,7 @@ it("a restore creates an ordered keyspace, and leaves an existing one as it is",
     code: "RESTORE_CONFLICT",
   });
   await expect(existing.list()).rejects.toMatchObject({ code: "NOT_ORDERED" });
-  expect(coreOf(used).features.isEnabled()).toBe(false);
+  expect(coreOf(used).features.hasTransactions()).toBe(false);
 });
 
 it("a client can order a built-in keyspace", async () => {
@@ -190,6 +190,6 @@ it("a member raises its directory's format when a feature level is enabled", asy
   const format = () => readFileSync(join(dataDir, "format"), "utf8");
   const node = await openNode({ ...QUICK, dataDir });
   expect(format()).toBe("7\n");
-  await coreOf(node).features.require(2);
-  await eventually("format 8", () => format() === "8\n");
+  await coreOf(node).features.require(4);
+  await eventually("format 10", () => format() === "10\n");
 });

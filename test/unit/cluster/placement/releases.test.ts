@@ -72,3 +72,13 @@ test("a node from before the base level, which cannot connect, does not block a 
   expect(fleet.send({ type: "enableFeatureLevel", level: 2 })).toEqual({ ok: true });
   expect(fleet.state.transactionsEnabled).toBe(true);
 });
+
+test("level 4 leaves transactions off until they are enabled, even beside a node that is down", () => {
+  const fleet = Fleet.of(1, 2);
+  fleet.join(1, ["m"], 2, "z", { ...NEW, supportsTransactions: true, featureLevel: 4 });
+  expect(fleet.send({ type: "enableFeatureLevel", level: 4 })).toEqual({ ok: true });
+  expect(fleet.send({ type: "enableFeatureLevel", level: 3 })).toEqual({ ok: true });
+  expect(fleet.state.transactionsEnabled).toBeUndefined();
+  expect(fleet.send({ type: "enableTransactions" })).toEqual({ ok: true });
+  expect(fleet.state).toMatchObject({ featureLevel: 4, transactionsEnabled: true });
+});
