@@ -87,7 +87,7 @@ export class RateLimitStore implements Store {
       remedy: "To reset one client, call resetKey(key).",
       isHandler: true,
     });
-    return this.keyspace.commandOnAllKeys({ resetAll: this.prefix });
+    await this.keyspace.commandOnAllKeys({ resetAll: this.prefix });
   }
 }
 

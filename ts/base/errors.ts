@@ -94,6 +94,14 @@ export type ErrorCode = keyof typeof ACTIONS;
 /** Every error code, sorted. */
 export const ERROR_CODES = Object.freeze(Object.keys(ACTIONS)) as readonly ErrorCode[];
 
+/** A key on which `commandOnAllKeys` failed. */
+export interface KeyFailure {
+  /** The key, which is unchanged. */
+  readonly key: unknown;
+  /** What the command threw, or why its value cannot be stored. */
+  readonly message: string;
+}
+
 /** Optional context for a `RaftKVError`. */
 export interface ErrorDetails {
   readonly cause?: unknown;
@@ -141,6 +149,12 @@ export class RaftKVError extends Error {
   declare readonly budget?: BudgetName;
   /** For an atomic operation whose command or query threw: the index of that call, from 0. */
   declare readonly step?: number;
+  /** For `COMMAND_FAILED` from a command on all keys: the number of keys that it changed. */
+  declare readonly changed?: number;
+  /** With `changed`: the number of keys on which it failed. */
+  declare readonly failed?: number;
+  /** With `changed`: the first ten of those keys. */
+  declare readonly failures?: readonly KeyFailure[];
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });

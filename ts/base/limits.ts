@@ -45,6 +45,8 @@ export const LEADER_HINTS_MAX = 100_000;
  * it replaces.
  */
 export const MUTATION_BYTES_MAX: number = 2 * ARGUMENT_BYTES_MAX + 1024 * 1024;
+/** Failed keys that a command on all keys names. The rest are only counted. */
+export const BULK_FAILURES_MAX = 10;
 /** Bytes of keys in one message of a range copy. A message holds 66 MiB. */
 export const COPIED_BYTES_MAX: number = MUTATION_BYTES_MAX + 1024 * 1024;
 /** A log entry of more bytes is replicated in fragments. */

@@ -13,6 +13,7 @@ export {
   type ErrorAction,
   type ErrorCode,
   type ErrorDetails,
+  type KeyFailure,
   type Outcome,
   RaftKVError,
 } from "../base/errors.ts";

@@ -235,7 +235,7 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
       remedy: "To end only some sessions, call destroy(id).",
       isHandler: true,
     });
-    return this.keyspace.commandOnAllKeys({ type: "destroy", mark: this.mark });
+    await this.keyspace.commandOnAllKeys({ type: "destroy", mark: this.mark });
   }
 
   /**

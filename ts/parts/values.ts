@@ -63,9 +63,9 @@ export class Values {
   }
 
   /** Removes all keys with a prefix. */
-  clear(prefix: string): Promise<void> {
-    if (prefix === "") return this.keyspace.commandOnAllKeys("remove");
-    return this.keyspace.beforeClose(this.removeEach(prefix));
+  async clear(prefix: string): Promise<void> {
+    if (prefix === "") await this.keyspace.commandOnAllKeys("remove");
+    else await this.keyspace.beforeClose(this.removeEach(prefix));
   }
 
   private async removeEach(prefix: string): Promise<void> {

@@ -91,7 +91,8 @@ it.each(["an alarm", "a command on all keys"])(
     const keyspace = await kv.openKeyspace("orders", orders, null, { maxShards: 1 });
     for (let at = 0; at < 3 * HOOK_LOG_MESSAGES_MAX; at++) {
       await keyspace.command(`a lamp ${at}`, null);
-      if (what !== "an alarm") await keyspace.commandOnAllKeys(null);
+      if (what !== "an alarm")
+        await expect(keyspace.commandOnAllKeys(null)).rejects.toMatchObject({ failed: at + 1 });
     }
     await expect.poll(() => lines.join()).toContain('further="suppressed');
     expect(await warned).toMatchObject({ code: "COMMAND_FAILED", action: "fix", cause: thrown });

@@ -184,7 +184,7 @@ it("accepts writes while eviction fails and catches up later", async () => {
   // Simulates a shard without quorum, then a leader of an older release that ignores `trim`.
   const trim = vi.spyOn(keyspace, "commandOnAllKeys").mockRejectedValue(new Error("no leader"));
   await fill(cache, keys.slice(0, 4), 1);
-  trim.mockResolvedValue();
+  trim.mockResolvedValue(0);
   await fill(cache, keys.slice(4, 8), 1);
   expect(await present(cache, keys)).toHaveLength(8);
   trim.mockRestore();

@@ -411,26 +411,28 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   /**
    * Runs a command on every key, in batches of hundreds, and discards the results. A key that
    * exists throughout is visited exactly once, even during splits and merges. If the command
-   * throws, that key is unchanged and its leader emits a `warning` event.
+   * fails on a key, that key is unchanged, and the call rejects once it has visited the others.
    *
    * Await this call before sending commands that must follow it. A closing node gives it one second
    * to finish.
    *
    * @param arg - The argument for the module's `command`.
    * @param options - Timeout, retries and abort signal.
+   * @returns The number of keys whose value, expiry time or alarms changed.
+   * @throws `COMMAND_FAILED` with `changed`, `failed` and `failures` if it failed on any key.
    * @throws As `RaftKV.command`. If `outcome` is `"unknown"`, some keys may have been updated.
    */
-  commandOnAllKeys(arg: Command, options?: CallOptions): Promise<void> {
+  commandOnAllKeys(arg: Command, options?: CallOptions): Promise<number> {
     return this.beforeClose(this.sendToAll(arg, options));
   }
 
-  private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<void> {
+  private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<number> {
     const argument = copyValue(arg);
     const service = await this.endpoint.access();
     const call = resolveCallOptions(options);
     const local = this.findIfKnown() ?? (await this.findWithShards(call));
     local.checks?.commands.check(argument);
-    await service.commandOnKeyspace(this.name, argument, call);
+    return service.commandOnKeyspace(this.name, argument, call);
   }
 
   /**

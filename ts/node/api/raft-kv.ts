@@ -468,18 +468,19 @@ export class RaftKVFunctions {
    * @param shard - The shard's name.
    * @param arg - The argument for the module's `command`.
    * @param options - Timeout, retries and abort signal.
-   * @throws `NO_SUCH_SHARD`, or as `command`.
+   * @returns The number of keys that changed.
+   * @throws `NO_SUCH_SHARD`, or as `Keyspace.commandOnAllKeys`.
    */
-  commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
+  commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<number> {
     return this.endpoint.delays.follow(this.sendToShard(shard, arg, options));
   }
 
-  private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<void> {
+  private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<number> {
     const argument = copyValue(arg);
     const service = await this.endpoint.access();
     const call = resolveCallOptions(options);
     if (this.endpoint.isClient) await this.endpoint.remote().catchUp(call);
-    await service.commandOnAllKeys(shard, argument, call);
+    return service.commandOnAllKeys(shard, argument, call);
   }
 
   /**

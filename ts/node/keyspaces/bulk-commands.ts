@@ -1,12 +1,15 @@
 /** Bulk commands on all keys of a keyspace or shard. */
 
-import type { RaftKVError } from "../../base/errors.ts";
+import { type KeyFailure, RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { BULK_FAILURES_MAX } from "../../base/limits.ts";
 import { asError, type CallSettings, callError, withOutcome } from "../../calls/call.ts";
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { describeKey } from "../../shard/module/describe.ts";
 import {
+  type BulkCounts,
   type ClearCommand,
   type ShardCommand,
   type ShardReply,
@@ -36,14 +39,15 @@ export class BulkCommands {
     this.missing = missing;
   }
 
-  /** Runs the command on a whole keyspace, a few shards at a time. */
-  async command(keyspace: KeyspaceEntry, argument: unknown, call: CallSettings): Promise<void> {
+  /** Runs the command on a whole keyspace, a few shards at a time. Returns the keys changed. */
+  async command(keyspace: KeyspaceEntry, argument: unknown, call: CallSettings): Promise<number> {
+    const total = new BulkTotal();
     const left = [...keyspace.shards];
     const failed: RaftKVError[] = [];
     const begin = (count: number): Promise<unknown> =>
       Promise.all(
         left.splice(0, count).map((shard) =>
-          this.commandWithin(keyspace, shard, argument, call).then(
+          this.walk(keyspace, shard, argument, call, total).then(
             () => begin(1),
             (error) => {
               failed.push(asError(error));
@@ -55,18 +59,30 @@ export class BulkCommands {
       );
     await begin(BULK_SHARDS_PER_NODE * Math.max(1, this.core.fleet.nodes.size));
     const [error] = failed;
-    if (error === undefined) return;
+    if (error === undefined) return total.conclude(keyspace.name);
     const nothing = failed.length === keyspace.shards.length;
     const untouched = nothing && failed.every(({ outcome }) => outcome === "not applied");
     throw withOutcome(error, untouched ? "not applied" : "unknown");
   }
 
-  /** Runs the command on the keys in a hash range. */
+  /** Runs the command on the keys in a hash range. Returns the number of keys changed. */
   async commandWithin(
+    keyspace: KeyspaceEntry,
+    range: HashRange,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<number> {
+    const total = new BulkTotal();
+    await this.walk(keyspace, range, argument, call, total);
+    return total.conclude(keyspace.name);
+  }
+
+  private async walk(
     keyspace: KeyspaceEntry,
     { start, end }: HashRange,
     argument: unknown,
     call: CallSettings,
+    total: BulkTotal,
   ): Promise<void> {
     const deadline = new Deadline(HOOK_BACKLOG_WAIT_MS);
     // Each step's timeout is extended by the previous step's duration. Otherwise a growing queue
@@ -81,6 +97,7 @@ export class BulkCommands {
           timeout,
         })) as ShardReply;
         if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
+        total.add(reply.counts);
         timeout = call.timeout + (performance.now() - begun) / (call.retry + 1);
         // No progress means that the hook backlog is full.
         if (reply.end === from) await waitForHook(keyspace.name, deadline, call.signal);
@@ -110,6 +127,34 @@ export class BulkCommands {
     if (first === undefined) throw this.missing(keyspace.name);
     const place = { keyspace: keyspace.number, hash, route };
     return client.command(first, NO_KEY, command, { ...call, place, isOwn: true });
+  }
+}
+
+/** The sum of the steps' counts. */
+class BulkTotal {
+  private changed = 0;
+  private failed = 0;
+  private readonly failures: KeyFailure[] = [];
+
+  /** A leader of 0.4.0 does not count, which makes the number of changed keys `NaN`. */
+  add(counts: BulkCounts = { changed: Number.NaN, failed: 0, failures: [] }): void {
+    this.changed += counts.changed;
+    this.failed += counts.failed;
+    this.failures.push(...counts.failures.slice(0, BULK_FAILURES_MAX - this.failures.length));
+  }
+
+  /** Returns the number of changed keys. @throws `COMMAND_FAILED` if any key has failed */
+  conclude(keyspace: string): number {
+    const { changed, failed, failures } = this;
+    const [first] = failures;
+    if (first === undefined) return changed;
+    const message =
+      `The command failed on ${failed} of the keys of keyspace ${keyspace} and changed ${changed}. ` +
+      `The failed keys are unchanged: see "failures", and fix the command or their values. ` +
+      `The first is ${describeKey(first.key)}: ${first.message}`;
+    const outcome = changed === 0 ? "not applied" : "unknown";
+    const error = new RaftKVError("COMMAND_FAILED", message, { keyspace, outcome });
+    throw Object.assign(error, { changed, failed, failures });
   }
 }
 

@@ -138,19 +138,23 @@ export abstract class KeyspaceAccess {
   }
 
   /** Runs a command on every key of a shard. */
-  async commandOnAllKeys(shardName: string, argument: unknown, call: CallSettings): Promise<void> {
+  async commandOnAllKeys(
+    shardName: string,
+    argument: unknown,
+    call: CallSettings,
+  ): Promise<number> {
     const found = await this.shard(shardName);
-    if (found === null) return;
+    if (found === null) return 0;
     const { keyspace, shard } = found;
     this.keyspaces.get(keyspace.name).checks?.commands.check(argument);
-    await this.bulkCommands.commandWithin(keyspace, shard, argument, call);
+    return this.bulkCommands.commandWithin(keyspace, shard, argument, call);
   }
 
   /** Runs a command on every key of a keyspace. */
-  async commandOnKeyspace(name: string, argument: unknown, call: CallSettings): Promise<void> {
+  async commandOnKeyspace(name: string, argument: unknown, call: CallSettings): Promise<number> {
     // Other nodes may already know the first shard and have written to it.
     if (this.requireEntry(name).shards.length === 0) await this.catchUp(call);
-    await this.bulkCommands.command(this.requireEntry(name), argument, call);
+    return this.bulkCommands.command(this.requireEntry(name), argument, call);
   }
 
   protected entry(name: string): KeyspaceEntry | undefined {

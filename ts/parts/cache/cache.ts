@@ -168,7 +168,7 @@ export class Cache {
       remedy: "To remove only some entries, tag them and call invalidate(tag).",
       isHandler: true,
     });
-    return this.keyspace.commandOnAllKeys({ type: "clear" });
+    await this.keyspace.commandOnAllKeys({ type: "clear" });
   }
 
   /**

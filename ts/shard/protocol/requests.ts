@@ -7,6 +7,7 @@
  */
 
 import type { Preview, PreviewOptions } from "../../base/codec/preview.ts";
+import type { KeyFailure } from "../../base/errors.ts";
 import type { SessionMark } from "../../replica/machine/machine.ts";
 import type { PackedAnswer, PackedRetainedResult } from "../../replica/machine/result.ts";
 import type { CopyProgress } from "./copy-progress.ts";
@@ -80,9 +81,21 @@ export type ShardReply =
   | { readonly type: "handedOver"; readonly certificate: HandoffCertificate }
   /** To `all`: on how many keys it took effect, and on how many the callback failed. */
   | { readonly type: "applied"; readonly keys: number; readonly failed: number }
-  /** To `allWithin`: it took effect on the keys with hashes from the range's start to below `end`. */
-  | { readonly type: "covered"; readonly end: number }
+  /**
+   * To `allWithin`: it ran on the keys with hashes from the range's start to below `end`. A leader
+   * of 0.4.0 sends no `counts`.
+   */
+  | { readonly type: "covered"; readonly end: number; readonly counts?: BulkCounts }
   | PlacedReply;
+
+/** What a command did to many keys. */
+export interface BulkCounts {
+  /** Keys whose value, size, expiry time or alarms changed. */
+  readonly changed: number;
+  /** Keys on which the command failed, and the first of them. */
+  readonly failed: number;
+  readonly failures: readonly KeyFailure[];
+}
 
 /** The reply to `place`. Entries outside the owned range are skipped and not counted. */
 export interface PlacedReply extends HashRange {

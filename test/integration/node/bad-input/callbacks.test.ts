@@ -169,7 +169,12 @@ it("every kind of faulty command fails with COMMAND_FAILED and changes nothing",
     expect(await keyspace.query("k", "read"), name).toBe("kept");
     expect((await failure(() => keyspace.command("new key", name))).code).toBe("COMMAND_FAILED");
     expect(await keyspace.query("new key", "read"), name).toBeUndefined();
-    await keyspace.commandOnAllKeys(name);
+    await expect(keyspace.commandOnAllKeys(name), name).rejects.toMatchObject({
+      code: "COMMAND_FAILED",
+      outcome: "not applied",
+      changed: 0,
+      failures: [{ key: "k" }],
+    });
     expect(await keyspace.query("k", "read"), name).toBe("kept");
   }
   expect(await node.kv.listKeysInShard("bad_0")).toEqual(["k"]);

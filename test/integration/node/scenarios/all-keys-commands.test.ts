@@ -1,6 +1,7 @@
 /** Commands that run on every key of a shard or keyspace. Based on a RaftKV test scenario. */
 import { expect, it } from "vitest";
-import type { ValuePerKey } from "../../../../ts/index.ts";
+import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
+import { newClient, startMembers } from "../../clients/members.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 import { shardNames, waitForShards } from "../support/waiting.ts";
@@ -16,14 +17,15 @@ it("commandOnAllKeysInShard runs once on each key of the shard and on no other k
   const [first, second] = await waitForShards(node, "all", 2);
   if (first === undefined || second === undefined) throw new Error("there must be two shards");
 
-  expect(await node.kv.commandOnAllKeysInShard(first.name, "add")).toBeUndefined();
+  const changed = await node.kv.commandOnAllKeysInShard(first.name, "add");
   const inFirst = new Set(await node.kv.listKeysInShard(first.name));
   expect(inFirst.size).toBeGreaterThan(0);
+  expect(changed).toBe(inFirst.size);
   for (const key of keys) {
     expect(await counters.query(key, "get"), key).toBe(inFirst.has(key) ? 2 : 1);
   }
 
-  await counters.commandOnAllKeys("remove");
+  expect(await counters.commandOnAllKeys("remove")).toBe(KEYS);
   expect(await node.kv.listKeysInShard(first.name)).toEqual([]);
   expect(await node.kv.listKeysInShard(second.name)).toEqual([]);
   for (const key of keys) expect(await counters.query(key, "get")).toBeUndefined();
@@ -59,7 +61,8 @@ it("commandOnAllKeys visits each key once while shards split and merge", async (
   let running = true;
   const caller = async () => {
     while (running) {
-      await counters.commandOnAllKeys("add", { shardLockRetry: 50, shardLockRetryInterval: 20 });
+      const patient = { shardLockRetry: 50, shardLockRetryInterval: 20 };
+      expect(await counters.commandOnAllKeys("add", patient)).toBe(KEYS);
       rounds++;
     }
   };
@@ -97,7 +100,8 @@ it("each key gets its own copy of the argument and stays unchanged if the comman
   }
   const warnings: string[] = [];
   node.kv.events.on("warning", ({ message }) => warnings.push(message));
-  await node.kv.commandOnAllKeysInShard("own_0", { list: [7] });
+  const run = () => node.kv.commandOnAllKeysInShard("own_0", { list: [7] });
+  await expect(run()).rejects.toMatchObject({ outcome: "unknown", changed: 2, failed: 1 });
   expect(warnings).toEqual([
     expect.stringMatching(/a command on all keys, on 1 of them: .*"b": this key refuses/),
   ]);
@@ -105,7 +109,73 @@ it("each key gets its own copy of the argument and stays unchanged if the comman
   expect(await keyspace.query("b", "get")).toEqual({ list: [], fails: true });
   expect(await keyspace.query("c", "get")).toEqual({ list: [7, 1], fails: false });
   for (const key of ["a", "c"]) await keyspace.command(key, { make: { list: [], fails: true } });
-  await node.kv.commandOnAllKeysInShard("own_0", { list: [7] });
+  await expect(run()).rejects.toMatchObject({ outcome: "not applied", changed: 0, failed: 3 });
   expect(warnings.at(-1)).toContain("on 3 of them");
   expect(await shardNames(node, "own")).toEqual(["own_0"]);
+});
+
+type Change = "keep" | "copy" | "mutate" | "expire later" | "spoil odd keys";
+type Scores = { readonly scores: Map<number, unknown> };
+
+const scores: ValuePerKey<Scores, number, Change | number, null, null, unknown> = {
+  command(before, _size, key, change, context) {
+    if (typeof change === "number") {
+      const entries = Array.from({ length: change }, (_, at) => [at, "x".repeat(100)] as const);
+      return [null, 1, { scores: new Map(entries) }, 1];
+    }
+    const value = before as Scores;
+    if (change === "copy") return [null, 1, { scores: new Map(value.scores) }, 1];
+    if (change === "expire later") context.endsAt = context.now + 3_600_000;
+    if (change === "mutate" && key % 2 === 1) value.scores.set(0, "new");
+    // Only the first parts of a value that was mutated in place are checked when the command ends.
+    if (change === "spoil odd keys") value.scores.set(-1, key % 2 === 1 ? () => 0 : "fine");
+    return [null, 1, value, 1];
+  },
+  query: (value) => [value.scores.get(-1), 1],
+};
+
+it.each([
+  { entries: 40, hook: null },
+  { entries: 2_000, hook: null },
+  { entries: 40, hook: { onCommandCommitted: () => undefined } },
+  { entries: 2_000, hook: { onCommandCommitted: () => undefined } },
+])("counts changed and unstorable values of $entries entries, with hook $hook", async (given) => {
+  const node = await openNode({ logger: null });
+  const keyspace = await node.kv.openKeyspace("scores", scores, given.hook, { maxShards: 1 });
+  for (let key = 0; key < 4; key++) await keyspace.command(key, given.entries);
+  expect(await keyspace.commandOnAllKeys("keep")).toBe(0);
+  expect(await keyspace.commandOnAllKeys("copy")).toBe(0);
+  expect(await keyspace.commandOnAllKeys("mutate")).toBe(2);
+  expect(await keyspace.commandOnAllKeys("expire later")).toBe(4);
+  await expect(keyspace.commandOnAllKeys("spoil odd keys")).rejects.toMatchObject({
+    code: "COMMAND_FAILED",
+    changed: 2,
+    failed: 2,
+  });
+  const values = await Promise.all([0, 1, 2, 3].map((key) => keyspace.query(key, null)));
+  expect(values).toEqual(["fine", undefined, "fine", undefined]);
+});
+
+it("a client learns how many keys failed on all shards, and the first of them", async () => {
+  const halves: ValuePerKey<number, number, "create" | "halve", null, null, number> = {
+    command(before = 0, _size, key, arg) {
+      if (arg === "halve" && before % 2 === 1) throw new Error(`${before} is odd`);
+      return [null, 1, arg === "create" ? key + 1 : before / 2, 1];
+    },
+    query: (value) => [value, 1],
+  };
+  const policy = { minShards: 2, maxShards: 2 };
+  const start = (node: Pick<RaftKVNode, "kv">) => node.kv.openKeyspace("kv", halves, null, policy);
+  const { nodes, seeds } = await startMembers(1);
+  await start(nodes[0] as RaftKVNode);
+  const keyspace = await start(await newClient(seeds));
+  const count = 3_000;
+  await Promise.all(Array.from({ length: count }, (_, key) => keyspace.command(key, "create")));
+  const error: RaftKVError = await keyspace.commandOnAllKeys("halve").catch((thrown) => thrown);
+  expect(error).toMatchObject({ code: "COMMAND_FAILED", changed: count / 2, failed: count / 2 });
+  expect(error.message).toMatch(/failed on 1500 .* changed 1500.* is odd/);
+  expect(error.failures).toHaveLength(10);
+  for (const { key, message } of error.failures ?? []) {
+    expect(message).toContain(`${(key as number) + 1} is odd`);
+  }
 });

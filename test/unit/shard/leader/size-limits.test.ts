@@ -93,7 +93,10 @@ it("a bulk command skips a key whose new value is too large", async () => {
   const node = await openNode({ logger: null });
   const keyspace = await openCounts(node);
   await keyspace.command(0, {});
-  await keyspace.commandOnAllKeys({ keep: MUTATION_BYTES_MAX });
+  await expect(keyspace.commandOnAllKeys({ keep: MUTATION_BYTES_MAX })).rejects.toMatchObject({
+    changed: 0,
+    failures: [{ key: 0, message: expect.stringContaining("the limit is") }],
+  });
   expect((await keyspace.query(0, 0))?.count).toBe(1);
 });
 

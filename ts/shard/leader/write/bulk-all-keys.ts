@@ -4,7 +4,8 @@ import { Refusal } from "../../../replica/machine/machine.ts";
 import type { ShardCommand } from "../../protocol/requests.ts";
 import { isRange } from "../../protocol/status.ts";
 import type { Call } from "../intake/calls.ts";
-import { applyBulk, type BulkOperationsContext, resultOf } from "./bulk-entries.ts";
+import { applyBulk, type BulkOperationsContext, confirm, resultOf } from "./bulk-entries.ts";
+import { BulkTally } from "./bulk-tally.ts";
 
 /** Keys that a bulk command processes per log entry. */
 const BULK_KEYS_PER_ENTRY = 512;
@@ -31,12 +32,13 @@ export function runWithin(
 ): void {
   const { queues, keys } = context;
   const found = keys.ofPage(page, command.end);
+  const tally = new BulkTally();
   const covered = (next = Math.min(command.end, page.readUInt32LE(0))) =>
-    resultOf({ type: "covered", end: next });
+    resultOf({ type: "covered", end: next, counts: tally.counts });
   // The result moves with the first key, but a retry is routed by `start`. Make the caller
   // restart at that key, so that the two agree.
   if (found[0]?.hash !== command.start) {
-    applyBulk(context, [], call, () => covered(found[0]?.hash));
+    confirm(context, call, () => covered(found[0]?.hash));
     return;
   }
   // A backlogged hook would get some keys and other callers refused, so cover nothing yet.
@@ -50,9 +52,6 @@ export function runWithin(
     );
     return;
   }
-  applyBulk(context, found, call, covered);
-  // Each batch starts with the per-key run. The bulk command itself comes after it.
-  const results = found.map(({ first }) => first?.result);
-  const refusals = results.filter((result) => result instanceof Refusal);
-  if (refusals[0] !== undefined) context.refused(refusals[0], refusals.length);
+  applyBulk(context, found, call, covered, tally);
+  if (tally.firstRefusal !== null) context.refused(tally.firstRefusal, tally.counts.failed);
 }

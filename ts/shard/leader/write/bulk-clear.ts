@@ -15,7 +15,7 @@ import {
   type SelectedPage,
   selectKeys,
 } from "../read/selection.ts";
-import { applyBulk, type BulkOperationsContext, isAnswered, resultOf } from "./bulk-entries.ts";
+import { type BulkOperationsContext, confirm, isAnswered, resultOf } from "./bulk-entries.ts";
 
 /** Keys that `clear` deletes per log entry. The shard's other writes wait for one such entry. */
 export const CLEARED_KEYS_PER_ENTRY = 2_048;
@@ -68,7 +68,7 @@ export function clearPage(
     // The first key is the one that a concurrent consumer of the range would delete next.
     const middle = keys[keys.length >> 1];
     const rest = middle ? { start: reply.start, lower, anchor: middle.hash } : reply.rest;
-    applyBulk(context, [], call, () => resultOf({ ...reply, rest }));
+    confirm(context, call, () => resultOf({ ...reply, rest }));
     return;
   }
   if (isAnswered(context, call, carrier)) return;

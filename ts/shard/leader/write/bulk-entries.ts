@@ -82,12 +82,16 @@ export function applyBulk(
   context: BulkOperationsContext,
   ...[keys, call, resultOf, change]: Parameters<KeyQueues["applyBulk"]>
 ): void {
-  const { queues, settled } = context;
   const [first] = keys;
+  if (first === undefined) confirm(context, call, () => resultOf(undefined));
+  else if (!isAnswered(context, call, first))
+    context.queues.applyBulk(keys, call, resultOf, change);
+}
+
+/** Answers an operation that changes no key. */
+export function confirm(context: BulkOperationsContext, call: Call, result: () => Result): void {
   // The fence applies even without keys: an earlier attempt may have deleted the first one.
-  if (first === undefined)
-    afterBarrier(context, call, (fenced) => settled(call, fenced ?? resultOf(undefined)));
-  else if (!isAnswered(context, call, first)) queues.applyBulk(keys, call, resultOf, change);
+  afterBarrier(context, call, (fenced) => context.settled(call, fenced ?? result()));
 }
 
 export function resultOf(reply: ShardReply | SelectedReply): EncodedResult {

@@ -279,10 +279,11 @@ export function writeBatch(
     }
     key.countMax *= 2;
   } catch (thrown) {
-    // A restore must not report success for a value that it has dropped.
+    // A bulk operation must not report success for a value that it has dropped.
     if (bytesMax === Number.POSITIVE_INFINITY) throw thrown;
     writer.length = start;
-    writeRefused(writer, key, unstorable(thrown));
+    discardBatch(key, unstorable(thrown));
+    writer.addMutation(key, "keep", callsWithCaller(key.batch));
   }
   key.state = "proposed";
   for (const call of key.batch) call.markProposed();
@@ -441,7 +442,7 @@ function writeIds(writer: EntryWriter, key: CachedKey): void {
 }
 
 /** Refuses a single command. A larger batch reruns in halves to find the offending command. */
-function writeRefused(writer: EntryWriter, key: CachedKey, result: Refusal): void {
+export function discardBatch(key: CachedKey, result: Refusal): void {
   const { first } = key;
   if (key.count > 1 && !first?.hasNoCaller) {
     key.bisect();
@@ -455,7 +456,6 @@ function writeRefused(writer: EntryWriter, key: CachedKey, result: Refusal): voi
   key.hasHookEvents = false;
   key.sections = 1;
   key.invalidate();
-  writer.addMutation(key, "keep", callsWithCaller(key.batch));
 }
 
 /** Splits the savepoint's value into chunks if it is large and eligible. */

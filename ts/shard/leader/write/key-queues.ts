@@ -36,6 +36,7 @@ import { HookRetryQueue } from "../hooks/retry-queue.ts";
 import type { Call } from "../intake/calls.ts";
 import { evictIds } from "../intake/idempotency.ts";
 import { acknowledgeBelow, type Sender, sessionIn } from "../intake/senders.ts";
+import { BulkTally } from "./bulk-tally.ts";
 import { EntrySessions } from "./entry-sessions.ts";
 import { callsWithCaller, Executor, type ExecutorContext, isLate, writeBatch } from "./executor.ts";
 import { KeyClaim } from "./key-claim.ts";
@@ -375,14 +376,14 @@ export class KeyQueues {
 
   /**
    * Applies a bulk operation to idle keys in hash order, and proposes all changes and the outcome
-   * of `call` as one entry. Without `change`, runs the command on each key and may stop early;
-   * `resultOf` then receives the first skipped hash.
+   * of `call` as one entry. With a tally as `change`, runs the command on each key and may stop
+   * early; `resultOf` then receives the first skipped hash.
    */
   applyBulk(
     keys: readonly CachedKey[],
     call: Call,
     resultOf: (next: number | undefined) => Result,
-    change?: (key: CachedKey, perKeyCall: Call) => void,
+    change: BulkTally | ((key: CachedKey, perKeyCall: Call) => void),
   ): void {
     const done: CachedKey[] = [];
     let next: number | undefined;
@@ -393,11 +394,11 @@ export class KeyQueues {
       // Only this loop can use up the shard's quota, so the first key always runs.
       const isMuch =
         bytes > BULK_ENTRY_BYTES_MAX || admission.isOverQuota || deferred.isOverAfter(done.length);
-      if (isMuch && change === undefined && key.hash !== done.at(-1)?.hash) {
+      if (isMuch && change instanceof BulkTally && key.hash !== done.at(-1)?.hash) {
         next = key.hash;
         break;
       }
-      if (change === undefined) this.runUnlessExpired(key, call.perKeyCall());
+      if (change instanceof BulkTally) this.runUnlessExpired(key, call.perKeyCall(), change);
       else change(key, call.perKeyCall());
       bytes += Math.max(key.measure(), key.bytes) + key.extraBytes;
       done.push(key);
@@ -406,9 +407,8 @@ export class KeyQueues {
     done[0]?.add(call);
     this.sessions.add(call);
     this.open = [];
-    // A restored value may have been built by any number of commands.
-    const mutationBytesMax = change === undefined ? MUTATION_BYTES_MAX : Number.POSITIVE_INFINITY;
-    this.write(done, 0, Number.POSITIVE_INFINITY, mutationBytesMax);
+    // A tally has checked its values, and a restored one may be the work of many commands.
+    this.write(done, 0, Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
     this.sessions.clear();
   }
 
@@ -597,8 +597,9 @@ export class KeyQueues {
   }
 
   /** Skips expired keys, which the engine still lists while they have a due alarm. */
-  private runUnlessExpired(key: CachedKey, call: Call): void {
-    if (!this.values.refresh(key).isExpired(this.context.time.now)) this.run(key, call);
+  private runUnlessExpired(key: CachedKey, call: Call, tally: BulkTally): void {
+    if (this.values.refresh(key).isExpired(this.context.time.now)) return;
+    tally.count(key, call, () => this.run(key, call));
   }
 
   private run(key: CachedKey, call: Call): void {

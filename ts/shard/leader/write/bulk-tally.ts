@@ -1,0 +1,58 @@
+/** Counts the keys that one step of a command on all keys has changed or failed on. */
+import { encodeToScratch, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
+import type { KeyFailure } from "../../../base/errors.ts";
+import { BULK_FAILURES_MAX, MUTATION_BYTES_MAX } from "../../../base/limits.ts";
+import { Refusal } from "../../../replica/machine/machine.ts";
+import type { BulkCounts } from "../../protocol/requests.ts";
+import type { CachedKey, Savepoint } from "../cache/cached-key.ts";
+import { hookImageBytes } from "../hooks/images.ts";
+import type { Call } from "../intake/calls.ts";
+import { discardBatch, unstorable } from "./executor.ts";
+
+/**
+ * The counts are part of the step's result, which is written in the same entry as the keys. A value
+ * that cannot be stored must therefore be refused here, before anything is written.
+ */
+export class BulkTally {
+  /** The first failure, with the exception that only this node has. */
+  firstRefusal: Refusal | null = null;
+  private changed = 0;
+  private failed = 0;
+  private readonly failures: KeyFailure[] = [];
+
+  get counts(): BulkCounts {
+    return { changed: this.changed, failed: this.failed, failures: this.failures };
+  }
+
+  /** Counts the effect of `run`, which executes `call` on a loaded key with an empty batch. */
+  count(key: CachedKey, call: Call, run: () => void): void {
+    const { size, endsAfter, alarmsAfter } = key;
+    // A command may return its value unchanged or mutate it in place. Only the bytes tell which.
+    const before = encodeValue(key.value);
+    run();
+    try {
+      const differs = key.isChanged && Buffer.compare(before, storableBytes(key, call)) !== 0;
+      const isKept = key.size === size && key.endsAfter === endsAfter;
+      if (differs || !isKept || key.alarmsAfter !== alarmsAfter) this.changed++;
+    } catch (thrown) {
+      discardBatch(key, unstorable(thrown));
+    }
+    if (!(call.result instanceof Refusal)) return;
+    this.firstRefusal ??= call.result;
+    if (++this.failed <= BULK_FAILURES_MAX)
+      this.failures.push({ key: key.key, message: call.result.message });
+  }
+}
+
+/** Borrows the key's new value, encoded. Throws if it cannot be encoded or is too large to write. */
+function storableBytes(key: CachedKey, { hookImage }: Call): Uint8Array {
+  if (!isPrimitive(key.value)) key.capture();
+  const { chunked, isFresh, value, savepoint } = key;
+  const scratch = isFresh ? encodeToScratch(value) : null;
+  const whole = scratch?.bytes.subarray(0, scratch.length) ?? (savepoint as Savepoint).encoded;
+  // A hook image has taken the changed chunks.
+  const taken = hookImage === null ? 0 : hookImageBytes(hookImage);
+  const bytes = chunked === null ? whole.length : chunked.bytesChanged + taken;
+  if (bytes <= MUTATION_BYTES_MAX) return whole;
+  throw new RangeError(`the value takes ${bytes} bytes; the limit is ${MUTATION_BYTES_MAX}`);
+}
