@@ -172,7 +172,7 @@ export class VirtualTime {
     const { eventLoopUtilization } = performance;
     const { take } = SpareCores.prototype;
     // The real figures would make a run depend on the machine.
-    SpareCores.prototype.take = () => 0;
+    SpareCores.prototype.take = () => ({ spareCores: 0, capacity: 1 });
     performance.eventLoopUtilization = () => ({ idle: 0, active: this.now, utilization: 1 });
     performance.now = () => this.now;
     mathematics.random = () => this.random();

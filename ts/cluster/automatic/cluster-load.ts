@@ -11,8 +11,8 @@ import type { MemberLoad, ShardLoad } from "./load-reporter.ts";
 export const WINDOW_ROUNDS = 5;
 /** The utilization of its busier thread from which a member is busy. */
 export const BUSY = 0.75;
-/** With fewer idle cores, a machine is saturated. Callers that wait for syncs leave some idle. */
-export const SPARE_CORES_MIN = 0.5;
+/** With less of a thread's capacity idle, a machine is saturated. Waits for syncs leave some idle. */
+const SPARE_SHARE_MIN = 0.5;
 /** Below this time in its module, a shard costs mainly messages and syncs, which leaders share. */
 const CHEAP_MODULE_CPU = 0.1;
 
@@ -28,7 +28,10 @@ export interface Member {
   readonly least: number;
   readonly peak: number;
   readonly thread: "event loop" | "engine thread";
-  readonly spareCores: number;
+  /** Whether its machine or its quota has too little CPU left for more work. */
+  readonly isSaturated: boolean;
+  /** The share of a core that its times are fractions of. */
+  readonly capacity: number;
   readonly machine: string;
   readonly isUnfit: boolean;
 }
@@ -109,8 +112,13 @@ export function automaticKeyspaces({ keyspaces }: DirectoryState): KeyspaceEntry
 }
 
 /** Whether a shard gains nothing from more leaders here, because CPU is short and not threads. */
-export function isCheapAndSaturated({ moduleCpu }: Shard, { spareCores }: Member): boolean {
-  return moduleCpu < CHEAP_MODULE_CPU && spareCores < SPARE_CORES_MIN;
+export function isCheapAndSaturated({ moduleCpu }: Shard, { isSaturated }: Member): boolean {
+  return moduleCpu < CHEAP_MODULE_CPU && isSaturated;
+}
+
+/** The factor by which work takes more of one member than of another, because of their quotas. */
+export function slowdown(from: Member, to: Member): number {
+  return Math.max(1, from.capacity / to.capacity);
 }
 
 /** The CPU time of these shards together. */
@@ -139,12 +147,12 @@ function transfereesOf(
 
 function memberOf(id: number, name: string, reports: readonly MemberLoad[]): Member {
   const busy = reports.map(({ eventLoop, engine }) => Math.max(eventLoop, engine));
-  const { machine, engine, eventLoop } = reports.at(-1) as MemberLoad;
+  const { machine, engine, eventLoop, capacity = 1 } = reports.at(-1) as MemberLoad;
   return {
-    ...{ id, name, machine },
+    ...{ id, name, machine, capacity },
     ...{ busy: mean(busy), least: Math.min(...busy), peak: Math.max(...busy) },
     thread: engine > eventLoop ? "engine thread" : "event loop",
-    spareCores: mean(reports.map(({ spareCores }) => spareCores)),
+    isSaturated: mean(reports.map(({ spareCores }) => spareCores)) < SPARE_SHARE_MIN * capacity,
     isUnfit: reports.some(({ isUnfit }) => isUnfit),
   };
 }

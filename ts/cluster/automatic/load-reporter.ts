@@ -2,6 +2,7 @@
 
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { Work } from "../../shard/module/work-meter.ts";
+import type { CpuSupply } from "./spare-cores.ts";
 
 /** The RPC `{ keyspaces }`, which names all automatic keyspaces. Its reply is a `MemberLoad`. */
 export const LOAD_CALL = "automatic.load";
@@ -20,9 +21,11 @@ export interface ShardContents {
   readonly end: number;
   readonly keys: number;
   readonly bytes: number;
+  /** The bytes of one key, if that has most of a large shard's. 0.4.0 omits this. */
+  readonly keyBytes?: number;
 }
 
-/** A shard as its leader measured it. Times are fractions of the period. Wire format. */
+/** A shard as its leader measured it. Times are fractions of what a thread can use. Wire format. */
 export interface ShardLoad extends ShardContents {
   /** Its share of the leader's busier thread. */
   readonly cpu: number;
@@ -38,6 +41,8 @@ export interface MemberLoad {
   readonly eventLoop: number;
   readonly engine: number;
   readonly spareCores: number;
+  /** The share of a core that its quota allows, up to 1. 0.4.0 omits this. */
+  readonly capacity?: number;
   readonly machine: string;
   /** Its option `memory`. */
   readonly memory: number;
@@ -67,9 +72,7 @@ export interface LoadReporterPorts {
   times(): ThreadTimes;
   /** The led shards of all keyspaces, with their work since the last call. */
   takeShards(): readonly LedShard[];
-  takeConditions(
-    periodMs: number,
-  ): Pick<MemberLoad, "spareCores" | "machine" | "memory" | "isUnfit">;
+  takeConditions(periodMs: number): CpuSupply & Pick<MemberLoad, "machine" | "memory" | "isUnfit">;
   /** Called when the set of automatic keyspaces has changed. */
   changed(): void;
 }
@@ -101,7 +104,11 @@ export class LoadReporter {
     this.before = now;
     const spent = (on: keyof ThreadTimes) => now[on] - before[on];
     const periodMs = Math.max(1, spent("elapsed"));
-    const share = (milliseconds: number) => Math.min(1, milliseconds / periodMs);
+    const conditions = ports.takeConditions(periodMs);
+    // A thread that exhausts its quota also counts the time for which it is throttled.
+    const busiestMs = Math.min(periodMs, Math.max(spent("eventLoop"), spent("engine")));
+    const availableMs = Math.max(periodMs * conditions.capacity, busiestMs);
+    const share = (milliseconds: number) => Math.min(1, milliseconds / availableMs);
     const led = ports.takeShards();
     const sum = (of: keyof Work) => led.reduce((total, shard) => total + shard[of], 0);
     const isEngineBusier = spent("engine") > spent("eventLoop");
@@ -117,6 +124,6 @@ export class LoadReporter {
         isLocal: localCalls > calls * LOCAL_SHARE && moduleMs < calls * FORWARDING_MS,
       }));
     const threads = { eventLoop: share(spent("eventLoop")), engine: share(spent("engine")) };
-    return { ...threads, ...ports.takeConditions(periodMs), shards };
+    return { ...threads, ...conditions, shards };
   }
 }

@@ -2,7 +2,7 @@
 
 import { TRANSFERS_AT_ONCE } from "../../base/limits.ts";
 import { runningTransfers } from "../directory/plan.ts";
-import type { Decision, KeyspaceEntry } from "../directory/state.ts";
+import { type Decision, type KeyspaceEntry, shardName } from "../directory/state.ts";
 import type { PreferLeader } from "../placement/commands.ts";
 import type { FleetState } from "../placement/state.ts";
 import type { Cancel, WorkflowPorts } from "../resharding/ports.ts";
@@ -65,6 +65,8 @@ export class AutomaticPlanner {
   private readonly options: PlannerOptions;
   private readonly moveHolds = new Holds();
   private readonly splitHolds = new Holds();
+  /** The keyspaces that earlier planners have changed. Their holds are unknown, so all apply. */
+  private readonly inherited: ReadonlySet<string>;
   /** The latest polls since leaders last moved, oldest first. */
   private rounds: Round[] = [];
   /** The keyspaces that every member has been told are automatic. */
@@ -77,6 +79,8 @@ export class AutomaticPlanner {
   constructor(ports: PlannerPorts, options: PlannerOptions) {
     this.ports = ports;
     this.options = options;
+    const changed = automaticKeyspaces(ports.directory()).filter((it) => it.settings.decisions);
+    this.inherited = new Set(changed.map(({ name }) => name));
   }
 
   /** Schedules the next round. */
@@ -132,17 +136,29 @@ export class AutomaticPlanner {
   private decide(load: ClusterLoad): Action[] {
     const { moveHolds, splitHolds, intervals } = this;
     const wasMoved = ({ entry }: Shard) => moveHolds.has(entry.name, intervals);
-    const wasChanged = (it: Shard) => wasMoved(it) || splitHolds.has(it.entry.name, intervals);
+    const wasChanged = (it: Shard) =>
+      wasMoved(it) ||
+      splitHolds.has(it.entry.name, intervals) ||
+      (intervals <= HOLD_INTERVALS && this.inherited.has(it.keyspace.name));
+    // A hold counts from the end of its split.
+    for (const workflow of this.ports.directory().workflows.values()) {
+      if (workflow.kind === "split" && splitHolds.has(workflow.receiver.name, intervals))
+        splitHolds.add(workflow.receiver.name, intervals);
+    }
     const hasRelapsed = ({ entry: { name } }: Shard) =>
       moveHolds.hasRelapsed(name) || splitHolds.hasRelapsed(name);
     const large = this.admit(sizeSplits(load));
     if (large.length > 0) return large;
     const relieving = this.admit(relief(load, wasMoved));
-    for (const { kind, shard } of relieving)
+    for (const { kind, shard } of relieving) {
       (kind === "move" ? moveHolds : splitHolds).add(shard.entry.name, intervals);
+      // Only a merge of the upper half undoes a split, whatever becomes of the lower half.
+      const upperHalf = shardName(shard.keyspace.name, Math.floor((shard.start + shard.end) / 2));
+      if (kind === "split") splitHolds.add(upperHalf, intervals);
+    }
     if (relieving.length > 0) return relieving;
     const merging = this.admit(merges(load, wasChanged, hasRelapsed));
-    return merging.length > 0 ? merging : this.admit(gathering(load, wasMoved, hasRelapsed));
+    return merging.length > 0 ? merging : this.admit(gathering(load, wasChanged, hasRelapsed));
   }
 
   /** Leaves the last transfer slot to keyspaces with other policies. */
@@ -203,7 +219,7 @@ class Holds {
 
   has(shard: string, now: number): boolean {
     const hold = this.holds.get(shard);
-    return hold !== undefined && now < hold.since + hold.length;
+    return hold !== undefined && now <= hold.since + hold.length;
   }
 
   hasRelapsed(shard: string): boolean {

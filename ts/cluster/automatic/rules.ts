@@ -13,7 +13,7 @@ import {
   type Member,
   percent,
   type Shard,
-  SPARE_CORES_MIN,
+  slowdown,
 } from "./cluster-load.ts";
 
 /** The utilization up to which a member takes leaders back. */
@@ -51,12 +51,18 @@ export type HasRelapsed = (shard: Shard) => boolean;
 export function sizeSplits({ shards }: ClusterLoad): Action[] {
   return shards
     .filter((shard) => shard.bytes > shardBytesMax(shard.memory) && canSplit(shard, 2))
+    .filter((shard) => !isMostlyOneKey(shard))
     .sort((a, b) => b.bytes - a.bytes)
     .map((shard) => {
       const limit = mebibytes(shardBytesMax(shard.memory));
       const reason = `it stored ${mebibytes(shard.bytes)}, above the limit of ${limit}`;
       return { kind: "split", shard, reason };
     });
+}
+
+/** No split divides a key. The other keys are split away once they would half fill a shard. */
+function isMostlyOneKey({ bytes, keyBytes = 0, memory }: Shard): boolean {
+  return bytes - keyBytes < shardBytesMax(memory) / 2;
 }
 
 /** Relieves the busiest member that can be relieved: moves leaders, or first splits a shard. */
@@ -67,7 +73,7 @@ export function relief({ members, shards }: ClusterLoad, isHeld: IsHeld): Action
     // The halves of a split are about to be measured.
     if (led.some(({ isSettled, cpu }) => !isSettled && cpu >= MERGE_CPU)) continue;
     for (const to of busiestFirst.toReversed()) {
-      if (from.busy - to.busy < GAP_MIN || to.spareCores < SPARE_CORES_MIN) continue;
+      if (gapBetween(from, to) < GAP_MIN || to.isSaturated) continue;
       const able = led.filter((it) => canMove(it) && !it.isLocal && it.transferees.includes(to));
       const actions = relieve(from, to, able, isHeld);
       if (actions.length > 0) return actions;
@@ -78,7 +84,7 @@ export function relief({ members, shards }: ClusterLoad, isHeld: IsHeld): Action
 
 /** `shards` could all move, and are ordered by falling CPU time. */
 function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsHeld): Action[] {
-  const gap = from.busy - to.busy;
+  const gap = gapBetween(from, to);
   const fits = (cpu: number) => cpu <= gap * GAP_SHARE_MAX;
   const moving: Shard[] = [];
   let moved = 0;
@@ -98,6 +104,11 @@ function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsH
   const idle = shards.filter((shard) => shard.cpu === 0 && !isHeld(shard));
   if (moved > 0 && moving.length + idle.length === shards.length) moving.push(...idle);
   return moving.map((shard) => ({ kind: "move", shard, to, reason: why }));
+}
+
+/** How much less busy `to` is, in the time of `from`. */
+function gapBetween(from: Member, to: Member): number {
+  return (from.busy - to.busy) / slowdown(from, to);
 }
 
 /** No split divides a single key's load. */
@@ -156,7 +167,8 @@ export function gathering(
     const from = members.get(shard.leader);
     if (from === undefined || !canMove(shard) || isHeld(shard)) continue;
     if (shard.isLocal && shard.cpu >= IDLE_CPU) continue;
-    const canCarry = (to: Member) => of(to).peak + shard.cpu < (shard.cpu < IDLE_CPU ? BUSY : CALM);
+    const canCarry = (to: Member) =>
+      of(to).peak + shard.cpu * slowdown(from, to) < (shard.cpu < IDLE_CPU ? BUSY : CALM);
     const sharesCores = (to: Member) =>
       to.machine === from.machine &&
       isCheapAndSaturated(shard, to) &&
@@ -172,7 +184,7 @@ export function gathering(
     actions.push({ kind: "move", shard, to, reason });
     of(from).count--;
     of(to).count++;
-    of(to).peak += shard.cpu;
+    of(to).peak += shard.cpu * slowdown(from, to);
   }
   return actions;
 }

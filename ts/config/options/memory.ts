@@ -1,6 +1,6 @@
 /** The `memory` option: the memory budget of a node's shards. */
-import { readFileSync } from "node:fs";
 import { totalmem } from "node:os";
+import { cgroupPaths, readOrEmpty } from "../../base/cgroups.ts";
 import { invalidOption } from "../../base/validation.ts";
 
 const UNITS: Readonly<Record<string, number>> = {
@@ -41,26 +41,14 @@ export function defaultMemory(): number {
  * `process.constrainedMemory` misses limits on ancestors, such as a systemd slice.
  */
 export function cgroupLimit(membership = "/proc/self/cgroup", mount = "/sys/fs/cgroup"): number {
-  const files: string[] = [];
-  for (const [, controllers = "", path = ""] of readOrEmpty(membership).matchAll(
-    /^\d+:(.*?):(.*)$/gm,
-  )) {
-    for (const parts = path.split("/"); parts.length > 0; parts.pop()) {
-      const group = parts.join("/");
-      if (controllers === "") {
-        files.push(`${mount}${group}/memory.max`, `${mount}${group}/memory.high`);
-      } else if (controllers.split(",").includes("memory")) {
-        files.push(`${mount}/memory${group}/memory.limit_in_bytes`);
-      }
-    }
-  }
+  const files = [
+    ...cgroupPaths("", membership).flatMap((path) => [
+      `${mount}${path}/memory.max`,
+      `${mount}${path}/memory.high`,
+    ]),
+    ...cgroupPaths("memory", membership).map(
+      (path) => `${mount}/memory${path}/memory.limit_in_bytes`,
+    ),
+  ];
   return Math.min(...files.map((file) => Number(readOrEmpty(file))).filter((bytes) => bytes > 0));
-}
-
-function readOrEmpty(file: string): string {
-  try {
-    return readFileSync(file, "utf8");
-  } catch {
-    return "";
-  }
 }

@@ -27,7 +27,7 @@ export function loadPorts(
       machine ??= machineId();
       const { isDiskSlow, isNetworkSlow } = core.engine.statistics();
       return {
-        spareCores: spareCores.take(periodMs),
+        ...spareCores.take(periodMs),
         machine,
         memory: core.settings.memory,
         isUnfit: isDiskSlow || isNetworkSlow || offload.isShedding,

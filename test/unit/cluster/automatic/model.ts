@@ -14,6 +14,8 @@ const SECOND = 1_000;
 /** A keyspace's data, and the load that its callers offer, in threads. Both are spread evenly. */
 export interface Demand {
   bytes?: number;
+  /** Further bytes, in one key. */
+  largeKey?: number;
   /** Time in the module, at 1 ms per call. */
   module?: number;
   /** Time around the module on the event loop or the engine thread, at 0.05 ms per call. */
@@ -28,6 +30,8 @@ export interface Demand {
 /** A member, with its application's own use of the event loop. */
 export interface Node {
   application: number;
+  /** Its quota, if that is below one core. */
+  capacity: number;
   machine: string;
   memory: number;
   isUnfit: boolean;
@@ -144,7 +148,7 @@ export class Cluster {
   }
 
   private addNode(id: number): void {
-    const node = { application: 0, machine: `m${id}`, memory: 4_096 * MIB };
+    const node = { application: 0, capacity: 1, machine: `m${id}`, memory: 4_096 * MIB };
     this.nodes.set(id, { ...node, isUnfit: false, isDown: false });
     const totals = { eventLoop: 0, served: 0, engine: 0 };
     this.totals.set(id, totals);
@@ -157,10 +161,11 @@ export class Cluster {
       },
       takeShards: () => this.ledBy(id, periodMs * this.served),
       takeConditions: () => {
-        const { machine, memory, isUnfit } = this.node(id);
+        const { machine, memory, isUnfit, capacity } = this.node(id);
         const [application, shards] = this.usageOf(machine);
-        const spareCores = Math.max(0, this.cores - application - shards * this.served);
-        return { machine, memory, isUnfit, spareCores };
+        const cores = capacity < 1 ? capacity : this.cores;
+        const spareCores = Math.max(0, cores - application - shards * this.served);
+        return { machine, memory, isUnfit, spareCores, capacity };
       },
       changed: () => undefined,
     });
@@ -180,8 +185,10 @@ export class Cluster {
         share(demand.engine) * periodMs,
       ];
       const calls = moduleMs + (overhead + engine) / 0.05;
+      const keyBytes = start === 0 ? (demand.largeKey ?? 0) : 0;
       return {
-        ...{ keyspace, group, start, end, keys: end - start, bytes: share(demand.bytes) },
+        ...{ keyspace, group, start, end, keys: end - start },
+        ...{ bytes: share(demand.bytes) + keyBytes, keyBytes },
         ...{ calls, localCalls: demand.isLocal ? calls : 0, moduleMs, overhead, engine },
         hotKeyMs: Math.max(0, 2 * hotKeyMs - moduleMs),
       };
@@ -210,9 +217,13 @@ export class Cluster {
   private work(): void {
     this.directory.now += SECOND;
     this.served = 1;
-    for (const [id, { application, machine }] of this.nodes) {
+    for (const [id, { application, machine, capacity }] of this.nodes) {
       const [[eventLoop, engine], [all, offered]] = [this.offered(id), this.usageOf(machine)];
-      const limits = [(1 - application) / eventLoop, 1 / engine, (this.cores - all) / offered];
+      const limits = [
+        (capacity - application) / eventLoop,
+        1 / engine,
+        (this.cores - all) / offered,
+      ];
       this.served = Math.min(this.served, ...limits.filter((limit) => !Number.isNaN(limit)));
     }
     for (const [id, totals] of this.totals) {

@@ -42,6 +42,14 @@ describe("stored bytes", () => {
     );
   });
 
+  test("a large value splits its shard only once the other keys would half fill one", async () => {
+    const demand = { bytes: 100 * MIB, largeKey: 300 * MIB };
+    const cluster = clusterWith(demand);
+    expect(await cluster.run(A_WHILE)).toEqual([]);
+    demand.bytes = 200 * MIB;
+    expect(await cluster.run(A_WHILE)).toEqual(["split"]);
+  });
+
   test("the voter with the least memory sets the limit, also while it is down", async () => {
     const cluster = clusterWith({ bytes: 100 * MIB });
     cluster.node(3).memory = 16 * MIB;
@@ -75,6 +83,23 @@ describe("CPU time", () => {
     expect(cluster.leaders()).toHaveLength(1);
   });
 
+  test("members with a quota of a third of a core relieve each other", async () => {
+    const cluster = clusterWith({ module: 0.6 });
+    for (const node of cluster.nodes.values()) node.capacity = 1 / 3;
+    await cluster.run(A_WHILE);
+    expect(cluster.served).toBe(1);
+    expect(await cluster.run(A_WHILE)).toEqual([]);
+  });
+
+  test("leaders do not gather on a member whose quota cannot carry them", async () => {
+    const cluster = clusterWith({});
+    cluster.open("idle");
+    cluster.open("other", { module: 0.3 });
+    cluster.lead("other_0", 2);
+    cluster.node(1).capacity = 0.25;
+    expect(await cluster.run(A_WHILE)).toEqual([]);
+  });
+
   test("a busy engine thread spreads too", async () => {
     const cluster = clusterWith({ engine: 1.2, overhead: 0.3 });
     expect(await cluster.run(A_WHILE)).toEqual(["split", "move"]);
@@ -106,7 +131,7 @@ describe("CPU time", () => {
     expect(cluster.served).toBeLessThan(1);
   });
 
-  test.each([{ application: 0.8 }, { isUnfit: true }, { isDown: true }])(
+  test.each([{ application: 0.8 }, { capacity: 0.1 }, { isUnfit: true }, { isDown: true }])(
     "members with %o take no load",
     async (state) => {
       const cluster = clusterWith({ module: 5 });
@@ -120,6 +145,26 @@ describe("CPU time", () => {
     expect(count(await cluster.run(AGES), "split")).toBeLessThanOrEqual(3);
     expect(cluster.served).toBeGreaterThan(0.75);
   });
+
+  test.each([false, true])(
+    "splits for load stay for 20 s after a burst (another member plans: %s)",
+    async (hasFailover) => {
+      const demand = { module: 5 };
+      const cluster = clusterWith(demand);
+      const since = new Map<string, number>();
+      const check = (second: number) => {
+        const names = cluster.directory.names("k")!;
+        for (const name of names) if (!since.has(name)) since.set(name, second);
+        for (const [name, at] of since) if (second - at <= 20) expect(names).toContain(name);
+        if (names.length < 3 || demand.module === 0) return;
+        demand.module = 0;
+        if (hasFailover) cluster.startPlanner();
+      };
+      await cluster.run(A_WHILE, check);
+      expect(since.size).toBeGreaterThan(2);
+      expect(cluster.leaders()).toHaveLength(1);
+    },
+  );
 
   test("short bursts change nothing", async () => {
     const demand = { module: 0 };
