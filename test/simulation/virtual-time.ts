@@ -2,7 +2,7 @@
 
 import crypto from "node:crypto";
 import { syncBuiltinESMExports } from "node:module";
-import { SpareCores } from "../../ts/cluster/automatic/spare-cores.ts";
+import { SpareCores } from "../../ts/cluster/planner/spare-cores.ts";
 import { pick, seeded } from "../integration/node/support/random.ts";
 import { Timers } from "../unit/cluster/timers.ts";
 

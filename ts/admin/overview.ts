@@ -1,7 +1,7 @@
 /** Builds cluster views from the local fleet and directory state and from node reports. */
 
 import { TOP_SHARDS_MAX } from "../base/limits.ts";
-import { isAutomatic, loadRatio, shardBytesMax } from "../base/policy.ts";
+import { isAutomatic, loadRatio } from "../base/policy.ts";
 import { VERSION } from "../base/version.ts";
 import {
   type DirectoryShard,
@@ -14,6 +14,7 @@ import type { FleetGroup } from "../cluster/placement/group.ts";
 import { isOnProbation } from "../cluster/placement/safety.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
 import { majority } from "../cluster/placement/targets.ts";
+import { shardBytesMax } from "../cluster/planner/split-thresholds.ts";
 import { damageProblems } from "./diagnostics/damage.ts";
 import { type DeploymentFindings, deploymentFindings } from "./diagnostics/deployment.ts";
 import { disklessWarnings } from "./diagnostics/diskless.ts";

@@ -58,7 +58,7 @@ const FIELD_NAMES = [
  *
  * The key limit is a prime that nobody would choose. Shards split by their bytes long before they
  * reach it, so it takes effect only under an older release. The ratio leaves all merges to
- * `cluster/automatic/`.
+ * `cluster/planner/`.
  */
 export const AUTOMATIC_POLICY: SplitMergePolicyFields = Object.freeze({
   maxShards: 1_024,
@@ -67,16 +67,6 @@ export const AUTOMATIC_POLICY: SplitMergePolicyFields = Object.freeze({
   loadPerQueryToMissingKey: 0,
   mergeThresholdRatio: 0,
 });
-
-/** The automatic policy splits a shard with more bytes. */
-const SHARD_BYTES_MAX: number = 256 * 2 ** 20;
-/** Its limit for members with little memory. Each shard has a fixed cost in memory too. */
-const SHARD_BYTES_MIN: number = 32 * 2 ** 20;
-
-/** The automatic policy's byte limit. A shard is evicted and loaded whole, in half of `memory`. */
-export function shardBytesMax(memory: number): number {
-  return Math.min(Math.max(memory / 2, SHARD_BYTES_MIN), SHARD_BYTES_MAX);
-}
 
 const FORMER_DEFAULT: SplitMergePolicyFields = {
   maxShards: 64,

@@ -5,7 +5,7 @@
  * Leadership moves only to a node that leads at least two fewer shards, or away from a node without
  * the module, so the process converges. An operator's choice is never overridden.
  *
- * Keyspaces with the automatic policy are placed by load instead (`cluster/automatic/`).
+ * Keyspaces with the automatic policy are placed by load instead (`cluster/planner/`).
  */
 import type { PreferLeader } from "./commands.ts";
 import type { FleetGroup } from "./group.ts";

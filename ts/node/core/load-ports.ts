@@ -1,10 +1,10 @@
 /** Connects the load reporter to a node. */
 
 import { scheduler } from "../../base/flow/scheduler.ts";
-import type { LedShard, LoadReporterPorts } from "../../cluster/automatic/load-reporter.ts";
-import { machineId, SpareCores } from "../../cluster/automatic/spare-cores.ts";
 import type { LeaderOffload } from "../../cluster/health/leader-offload.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
+import type { LedShard, LoadReporterPorts } from "../../cluster/planner/load-reporter.ts";
+import { machineId, SpareCores } from "../../cluster/planner/spare-cores.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 
 /** The measurements of this node's threads, shards and machine. */

@@ -17,7 +17,6 @@ import {
   OWN_CALL,
   withOutcome,
 } from "../../calls/call.ts";
-import { AutomaticPlanner } from "../../cluster/automatic/planner.ts";
 import {
   type DirectoryCommand,
   type DirectoryReplies,
@@ -33,6 +32,7 @@ import {
 } from "../../cluster/directory/state.ts";
 import { AUTOMATIC_POLICY_LEVEL } from "../../cluster/placement/feature-level.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { AutomaticPlanner } from "../../cluster/planner/planner.ts";
 import { WorkflowExecutor } from "../../cluster/resharding/executor.ts";
 import { TransferPauses } from "../../cluster/resharding/pauses.ts";
 import type { TransferEvent, WorkflowEvent } from "../../cluster/resharding/ports.ts";
@@ -42,7 +42,7 @@ import type { GroupOptions, RaftOptions } from "../../config/options/raft-option
 import type { HostedShard } from "../../shard/protocol/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
-import { plannerPorts } from "../wiring/automatic-ports.ts";
+import { plannerPorts } from "../wiring/planner-ports.ts";
 import { NodeReporterPorts } from "../wiring/reporter-ports.ts";
 import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
 import { builtInIdOf } from "./built-in-modules.ts";

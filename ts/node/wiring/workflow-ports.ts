@@ -51,7 +51,7 @@ import {
   type ShardSettings,
   WHOLE_RANGE,
 } from "../keyspaces/local-keyspaces.ts";
-import { joinLeaders } from "./automatic-ports.ts";
+import { joinLeaders } from "./planner-ports.ts";
 import { ShardSteps } from "./shard-steps.ts";
 
 /** A read waits for the shard's leader for five seconds in all. */

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { SpareCores } from "../../../../ts/cluster/automatic/spare-cores.ts";
+import { SpareCores } from "../../../../ts/cluster/planner/spare-cores.ts";
 import { WorkMeter } from "../../../../ts/shard/module/work-meter.ts";
 
 afterEach(() => vi.restoreAllMocks());

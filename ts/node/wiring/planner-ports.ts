@@ -2,12 +2,12 @@
 
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { OWN_CALL } from "../../calls/call.ts";
-import { firstLeader } from "../../cluster/automatic/first-leader.ts";
-import { LOAD_CALL, type MemberLoad } from "../../cluster/automatic/load-reporter.ts";
-import type { PlannerPorts } from "../../cluster/automatic/planner.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
 import { AUTOMATIC_POLICY_LEVEL } from "../../cluster/placement/feature-level.ts";
 import { canLead, groupById } from "../../cluster/placement/state.ts";
+import { firstLeader } from "../../cluster/planner/first-leader.ts";
+import { LOAD_CALL, type MemberLoad } from "../../cluster/planner/load-reporter.ts";
+import type { PlannerPorts } from "../../cluster/planner/planner.ts";
 import type { WorkflowPorts } from "../../cluster/resharding/ports.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { Core } from "../core/core.ts";

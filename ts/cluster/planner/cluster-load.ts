@@ -11,6 +11,10 @@ import type { MemberLoad, ShardLoad } from "./load-reporter.ts";
 export const WINDOW_ROUNDS = 5;
 /** The utilization of its busier thread from which a member is busy. */
 export const BUSY = 0.75;
+/** The utilization up to which a member takes leaders back. */
+export const CALM = 0.6;
+/** How much less busy a member must be to take load from another. */
+export const GAP_MIN = 0.35;
 /** With less of a thread's capacity idle, a machine is saturated. Waits for syncs leave some idle. */
 const SPARE_SHARE_MIN = 0.5;
 /** Below this time in its module, a shard costs mainly messages and syncs, which leaders share. */
@@ -124,6 +128,16 @@ export function slowdown(from: Member, to: Member): number {
 /** The CPU time of these shards together. */
 export function cpuOf(shards: readonly Shard[]): number {
   return shards.reduce((sum, { cpu }) => sum + cpu, 0);
+}
+
+/** Whether the planner may give a shard another leader. */
+export function canMove({ isSettled, isPinned }: Shard): boolean {
+  return isSettled && !isPinned;
+}
+
+/** Formats a number of bytes. */
+export function mebibytes(bytes: number): string {
+  return `${Math.round(bytes / 2 ** 20)} MiB`;
 }
 
 /** Formats a fraction. */

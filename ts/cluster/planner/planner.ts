@@ -6,6 +6,7 @@ import { type Decision, type KeyspaceEntry, shardName } from "../directory/state
 import type { PreferLeader } from "../placement/commands.ts";
 import type { FleetState } from "../placement/state.ts";
 import type { Cancel, WorkflowPorts } from "../resharding/ports.ts";
+import type { Action } from "./action.ts";
 import {
   automaticKeyspaces,
   BUSY,
@@ -15,21 +16,17 @@ import {
   type Shard,
   WINDOW_ROUNDS,
 } from "./cluster-load.ts";
+import { gathering } from "./gather-leaders.ts";
+import { HOLD_INTERVALS, Holds } from "./holds.ts";
 import type { MemberLoad } from "./load-reporter.ts";
-import { type Action, gathering, merges, relief, sizeSplits } from "./rules.ts";
+import { merges } from "./merge-thresholds.ts";
+import { relief } from "./relieve-busy-members.ts";
+import { sizeSplits } from "./split-thresholds.ts";
 
 /** Load over a shorter `statsCollectionInterval` would be mostly noise. */
 const INTERVAL_MS_MIN = 1_000;
 /** While nothing happens, members are polled once in this many intervals. */
 const QUIET_INTERVALS = 5;
-/** Intervals for which a change that relieved a member is not undone. */
-const HOLD_INTERVALS = 20;
-/** Doubling stops at this many intervals: about 20 minutes by default. */
-const HOLD_INTERVALS_MAX: number = 64 * HOLD_INTERVALS;
-/** A change that is needed again within this many times its hold gets twice the hold. */
-const RELAPSE_HOLDS = 10;
-/** The hold of a change that was needed for the third time in a row. */
-const RELAPSED_INTERVALS: number = 4 * HOLD_INTERVALS;
 /** Leaders moved per round. */
 const MOVES_MAX = 32;
 /** Decisions that a keyspace retains. */
@@ -208,31 +205,4 @@ function describe(action: Action): string {
   if (action.kind === "merge")
     return `merged ${name} into ${action.into.entry.name}: ${action.reason}`;
   return `moved the leader of ${name} to ${action.to.name}: ${action.reason}`;
-}
-
-/**
- * Keeps a relieving change in place for a while, by shard name. Load that comes and goes, or that
- * follows the leader, doubles the hold each time, so the changes that it causes die down.
- */
-class Holds {
-  private readonly holds = new Map<string, { readonly since: number; readonly length: number }>();
-
-  has(shard: string, now: number): boolean {
-    const hold = this.holds.get(shard);
-    return hold !== undefined && now <= hold.since + hold.length;
-  }
-
-  hasRelapsed(shard: string): boolean {
-    return (this.holds.get(shard)?.length ?? 0) >= RELAPSED_INTERVALS;
-  }
-
-  add(shard: string, now: number): void {
-    for (const [name, { since, length }] of this.holds)
-      if (now >= since + RELAPSE_HOLDS * length) this.holds.delete(name);
-    // Splitting a shard again while it is held is part of the same change.
-    const factor = this.has(shard, now) ? 1 : 2;
-    const before = this.holds.get(shard)?.length;
-    const length = before ? Math.min(factor * before, HOLD_INTERVALS_MAX) : HOLD_INTERVALS;
-    this.holds.set(shard, { since: now, length });
-  }
 }

@@ -1,10 +1,10 @@
 /** The planner, load reporters, directory and fleet of a cluster whose load is computed. */
 import { AUTOMATIC_POLICY, type SplitMergePolicyFields } from "../../../../ts/base/policy.ts";
-import { firstLeader } from "../../../../ts/cluster/automatic/first-leader.ts";
-import { type LedShard, LoadReporter } from "../../../../ts/cluster/automatic/load-reporter.ts";
-import { AutomaticPlanner } from "../../../../ts/cluster/automatic/planner.ts";
 import { type Decision, HASH_SPACE } from "../../../../ts/cluster/directory/state.ts";
 import type { Workflow } from "../../../../ts/cluster/directory/workflow.ts";
+import { firstLeader } from "../../../../ts/cluster/planner/first-leader.ts";
+import { type LedShard, LoadReporter } from "../../../../ts/cluster/planner/load-reporter.ts";
+import { AutomaticPlanner } from "../../../../ts/cluster/planner/planner.ts";
 import { Directory } from "../directory/model.ts";
 import { Fleet } from "../placement/harness.ts";
 

@@ -1,0 +1,65 @@
+/** When leaders leave a busy member, and when a shard splits so that half of it can. */
+
+import type { Action } from "./action.ts";
+import {
+  BUSY,
+  type ClusterLoad,
+  canMove,
+  GAP_MIN,
+  type Member,
+  percent,
+  type Shard,
+  slowdown,
+} from "./cluster-load.ts";
+import type { IsHeld } from "./holds.ts";
+import { MERGE_CPU } from "./merge-thresholds.ts";
+import { gainsFromSplit } from "./split-thresholds.ts";
+
+/** The most of that gap that may move, so that the two do not swap roles. */
+const GAP_SHARE_MAX = 0.7;
+
+/** Relieves the busiest member that can be relieved: moves leaders, or first splits a shard. */
+export function relief({ members, shards }: ClusterLoad, isHeld: IsHeld): Action[] {
+  const busiestFirst = [...members.values()].sort((a, b) => b.busy - a.busy);
+  for (const from of busiestFirst.filter(({ least }) => least >= BUSY)) {
+    const led = shards.filter(({ leader }) => leader === from.id).sort((a, b) => b.cpu - a.cpu);
+    // The halves of a split are about to be measured.
+    if (led.some(({ isSettled, cpu }) => !isSettled && cpu >= MERGE_CPU)) continue;
+    for (const to of busiestFirst.toReversed()) {
+      if (gapBetween(from, to) < GAP_MIN || to.isSaturated) continue;
+      const able = led.filter((it) => canMove(it) && !it.isLocal && it.transferees.includes(to));
+      const actions = relieve(from, to, able, isHeld);
+      if (actions.length > 0) return actions;
+    }
+  }
+  return [];
+}
+
+/** `shards` could all move, and are ordered by falling CPU time. */
+function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsHeld): Action[] {
+  const gap = gapBetween(from, to);
+  const fits = (cpu: number) => cpu <= gap * GAP_SHARE_MAX;
+  const moving: Shard[] = [];
+  let moved = 0;
+  for (const shard of shards) {
+    const evensOut = 2 * moved + shard.cpu <= gap;
+    if (shard.cpu === 0 || isHeld(shard) || !evensOut || !fits(moved + shard.cpu)) continue;
+    moving.push(shard);
+    moved += shard.cpu;
+  }
+  const why = `the ${from.thread} of ${from.name} was ${percent(from.busy)} busy, and ${to.name} only ${percent(to.busy)}`;
+  const large = shards.find((shard) => !fits(shard.cpu) && gainsFromSplit(shard));
+  if (large !== undefined && moved < gap / 4) {
+    const reason = `${why}; the shard took ${percent(large.cpu)} of a thread`;
+    return [{ kind: "split", shard: large, reason }];
+  }
+  // If all the load leaves, idle shards follow it, so that the leaders stay together.
+  const idle = shards.filter((shard) => shard.cpu === 0 && !isHeld(shard));
+  if (moved > 0 && moving.length + idle.length === shards.length) moving.push(...idle);
+  return moving.map((shard) => ({ kind: "move", shard, to, reason: why }));
+}
+
+/** How much less busy `to` is, in the time of `from`. */
+function gapBetween(from: Member, to: Member): number {
+  return (from.busy - to.busy) / slowdown(from, to);
+}
