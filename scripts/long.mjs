@@ -2,6 +2,7 @@
  * `npm run test:long [-- --seed N] [--seeds N] [--rounds N] [--minutes N]`: the extended test
  * suite. It continues after a failure and lists all failures at the end. It runs:
  *
+ * - `npm test` and the `*.long.test.ts` files with a new seed
  * - both simulations, with `--seeds` seeds
  * - power cuts, lost writes and kills, one per 20 seeds
  * - `--rounds` one-minute chaos runs, and a soak test of `--minutes`
@@ -34,7 +35,7 @@ const CUTS = {
 
 /** @type {readonly (readonly [string, () => Promise<unknown>])[]} */
 const RUNS = [
-  ["long test files", () => runLongFiles()],
+  ["all test files with a new seed", () => runAllFiles()],
   [
     "simulation of the engine",
     () => run("cargo", [...SIMULATION, "--first", seed, "--seeds", seeds]),
@@ -70,9 +71,9 @@ function node(name, ...args) {
   return run(process.execPath, [`${ROOT}scripts/${name}`, ...args]);
 }
 
-function runLongFiles() {
-  const env = { ...process.env, RAFT_KV_TEST_LONG: "1" };
-  return run(`${ROOT}node_modules/.bin/vitest`, ["run", ".long.test.ts"], { env });
+function runAllFiles() {
+  const env = { ...process.env, RAFT_KV_TEST_LONG: "1", RAFT_KV_TEST_SEED: seed };
+  return run(process.execPath, [`${ROOT}scripts/test.mjs`], { env });
 }
 
 function churnInstances() {

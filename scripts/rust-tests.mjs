@@ -5,6 +5,7 @@
 import { readdirSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { basename, dirname, join } from "node:path";
+import { SEED } from "./seed.mjs";
 import { attempt, ROOT, run, ScriptError } from "./steps.mjs";
 
 const CRATES = readdirSync(join(ROOT, "crates"));
@@ -20,6 +21,8 @@ const ENVIRONMENT = {
   CLIPPY_ARGS: "-Dwarnings",
 };
 
+const SEEDED = { ...process.env, RAFT_KV_TEST_SEED: String(SEED), PROPTEST_RNG_SEED: String(SEED) };
+
 /** Most tests wait on timers, so more can run concurrently than there are cores. */
 const CONCURRENCY = availableParallelism() + 2;
 
@@ -31,22 +34,26 @@ export async function lintRust() {
 /**
  * Runs the tests of one crate or of all. Each test gets its own process: engines in one process
  * share a thread, so one test's load could make another's leaders time out.
- * @param {string} [crate]
+ * @param {{ crate?: string | undefined, onlyUnitTests?: boolean }} [selection]
  * @returns {Promise<import("./steps.mjs").Count>}
  */
-export async function testRust(crate) {
+export async function testRust({ crate, onlyUnitTests = false } = {}) {
   if (crate !== undefined && !CRATES.includes(crate)) {
     throw new ScriptError(`unknown crate "${crate}": choose one of ${CRATES.join(", ")}`);
   }
   const programs = await testPrograms();
-  const wanted = programs.filter(({ folder }) => crate === undefined || crate === basename(folder));
+  const wanted = programs
+    .filter(({ folder }) => crate === undefined || crate === basename(folder))
+    .filter(({ isUnit }) => isUnit || !onlyUnitTests);
   const tests = (await Promise.all(wanted.map(testsIn))).flat().values();
   /** @type {import("./steps.mjs").Count} */
-  const count = { passed: 0, failed: [] };
+  const count = { passed: 0, failed: [], durations: [] };
   const work = async () => {
     for (const { program, folder, name } of tests) {
-      const options = { cwd: folder, quiet: true };
+      const options = { cwd: folder, quiet: true, env: SEEDED };
+      const start = performance.now();
       const { output, errors, code } = await attempt(program, ["--exact", name], options);
+      count.durations?.push([`${basename(folder)}: ${name}`, performance.now() - start]);
       if (/^test result: ok\. 1 passed/m.test(output) && code === 0) count.passed += 1;
       if (code === 0) continue;
       console.log(`${basename(folder)}: ${name}\n${output}${errors}`);
@@ -69,7 +76,7 @@ async function testsIn(built) {
  * Compiles the test binaries of the whole workspace. Building one crate alone would resolve
  * different dependency features and trigger a recompile.
  * @param {{ background?: boolean }} [options]
- * @returns {Promise<{ program: string, folder: string }[]>}
+ * @returns {Promise<{ program: string, folder: string, isUnit: boolean }[]>}
  */
 async function testPrograms(options) {
   const target = (await run("rustc", ["--print", "host-tuple"], { quiet: true })).trim();
@@ -90,8 +97,9 @@ async function testPrograms(options) {
     .filter((line) => line.startsWith("{"))
     .map((line) => JSON.parse(line))
     .filter(({ executable, profile }) => executable && profile?.test)
-    .map(({ executable, manifest_path }) => ({
+    .map(({ executable, manifest_path, target }) => ({
       program: executable,
+      isUnit: !target.kind.includes("test"),
       folder: dirname(manifest_path),
     }));
 }

@@ -11,7 +11,12 @@ export const ROOT = fileURLToPath(new URL("..", import.meta.url));
 /** An expected failure, printed without a stack trace. */
 export class ScriptError extends Error {}
 
-/** @typedef {{ passed: number, failed: string[] }} Count the results of a test step */
+/**
+ * @typedef {object} Count the results of a test step
+ * @property {number} passed
+ * @property {string[]} failed
+ * @property {[name: string, milliseconds: number][]} [durations]
+ */
 
 /**
  * @typedef {object} RunOptions

@@ -1,7 +1,9 @@
 /**
- * `npm test`: runs all checks and tests, then lists the failures. The last line is
- * `N passed, N failed`, summed over cargo, vitest and the package test. A step that cannot run
- * counts as one failure.
+ * `npm test`: runs all checks and tests, then lists the slowest ones and the failures. The last
+ * line is `N passed, N failed`, summed over cargo, vitest and the package test. A step that cannot
+ * run counts as one failure.
+ *
+ * `npm run test:quick` runs the lints, the type checks, the unit tests and a few simulation seeds.
  *
  * `npm test -- PATTERN...` runs a subset: `crates/NAME` selects a crate's tests, and any other
  * pattern selects the files under test/ whose path contains it.
@@ -18,13 +20,18 @@ import { verify } from "./verify.mjs";
 
 /** @typedef {import("./steps.mjs").Count} Count */
 /** @typedef {{ status: string, fullName: string, failureMessages: string[] }} TestReport */
-/** @typedef {{ name: string, assertionResults: TestReport[] }} FileReport */
+/** @typedef {{ name: string, startTime: number, endTime: number, assertionResults: TestReport[] }} FileReport */
 
 /** Once compilation has finished, there is CPU for more workers: tests mostly wait on timers. */
 const MORE_WORKERS = [`--maxWorkers=${availableParallelism() + 2}`];
 
-/** @type {Count} */
-const total = { passed: 0, failed: [] };
+/** The test files of the quick tier. */
+const QUICK_PATTERNS = ["test/unit/", "test/repo/architecture", "test/simulation/seeds.test.ts"];
+
+const SLOWEST_SHOWN = 20;
+
+/** @type {Required<Count>} */
+const total = { passed: 0, failed: [], durations: [] };
 
 /**
  * Runs a step and adds its counts to the total. Resolves to false if the step threw.
@@ -36,6 +43,7 @@ async function counted(name, work) {
     const count = await step(name, work);
     total.passed += count?.passed ?? 0;
     total.failed.push(...(count?.failed ?? []));
+    total.durations.push(...(count?.durations ?? []));
     return true;
   } catch (error) {
     console.error(error instanceof ScriptError ? error.message : error);
@@ -62,10 +70,18 @@ async function testTypeScript(patterns = [], options = []) {
       : {};
     const failed = testResults.flatMap(failuresOf);
     if (code !== 0 && failed.length === 0) failed.push("vitest, outside of any test");
-    return { passed, failed };
+    return { passed, failed, durations: testResults.map(durationOf) };
   } finally {
     rmSync(folder, { recursive: true });
   }
+}
+
+/**
+ * @param {FileReport} file
+ * @returns {[string, number]}
+ */
+function durationOf({ name, startTime, endTime }) {
+  return [relative(ROOT, name), endTime - startTime];
 }
 
 /**
@@ -89,7 +105,7 @@ async function everything() {
     await engine;
     await counted("lint of Rust", lintRust);
     isCompiled = true;
-    await counted("tests of Rust", testRust);
+    await counted("tests of Rust", () => testRust());
   };
   const typeScript = async () => {
     await counted("checks", verify);
@@ -105,10 +121,28 @@ async function everything() {
   await Promise.all([rust(), typeScript()]);
 }
 
+async function quick() {
+  if (!(await counted("native engine", buildNative))) return;
+  await Promise.all([
+    counted("checks", verify).then(() =>
+      counted("unit tests of Rust", () => testRust({ onlyUnitTests: true })),
+    ),
+    some(QUICK_PATTERNS),
+  ]);
+}
+
+function printSlowest() {
+  const slowest = total.durations.toSorted(([, a], [, b]) => b - a).slice(0, SLOWEST_SHOWN);
+  if (slowest.length < 2) return;
+  console.log("\nThe slowest test files and Rust tests:");
+  for (const [name, ms] of slowest)
+    console.log(`${(ms / 1_000).toFixed(1).padStart(7)} s  ${name}`);
+}
+
 /** @param {readonly string[]} patterns */
 async function some(patterns) {
   const crates = patterns.filter((pattern) => pattern.startsWith("crates/"));
-  for (const path of crates) await counted(path, () => testRust(path.split("/")[1]));
+  for (const path of crates) await counted(path, () => testRust({ crate: path.split("/")[1] }));
   const files = patterns.filter((pattern) => !crates.includes(pattern));
   if (files.length === 0) return;
   if (!(await counted("native engine", buildNative))) return;
@@ -117,7 +151,9 @@ async function some(patterns) {
 }
 
 const patterns = process.argv.slice(2);
-await (patterns.length > 0 ? some(patterns) : everything());
+if (patterns.includes("--quick")) await quick();
+else await (patterns.length > 0 ? some(patterns) : everything());
+printSlowest();
 process.exitCode = total.failed.length === 0 && total.passed > 0 ? 0 : 1;
 for (const failure of total.failed) console.log(`FAILED ${failure}`);
 console.log(`\n${total.passed} passed, ${total.failed.length} failed`);

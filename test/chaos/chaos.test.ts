@@ -9,12 +9,10 @@ import { endRuns, runChaos } from "./run.ts";
 import { EARLIER } from "./support/chaos-node.ts";
 
 const SECONDS = Number(process.env.RAFT_KV_CHAOS_SECONDS ?? 15);
-/** The default run alternates daily between these seeds, one with four nodes and one with three. */
-const GATE_SEEDS = [45_103, 45_104] as const;
-const DAY_MS = 24 * 60 * 60 * 1_000;
-const today = GATE_SEEDS[Math.floor(Date.now() / DAY_MS) % GATE_SEEDS.length] as number;
+/** Has four nodes. The other chaos files have three. */
+const DEFAULT_SEED = 45_103;
 const { RAFT_KV_TEST_SEED, RAFT_KV_CHAOS_NODES, RAFT_KV_CHAOS_FAULTS } = process.env;
-const SEEDS = [Number(RAFT_KV_TEST_SEED ?? today)];
+const SEEDS = [Number(RAFT_KV_TEST_SEED ?? DEFAULT_SEED)];
 const ONLY = RAFT_KV_CHAOS_FAULTS?.split(",");
 
 afterEach(endRuns);

@@ -7,10 +7,12 @@
  * To repeat seed 1 with 100 losses:
  * `RAFT_KV_TEST_LOSSES=100 RAFT_KV_TEST_SEED=1 npx vitest run test/chaos/lost-writes.test.ts`
  */
+
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, it } from "vitest";
+import { SEED } from "../../scripts/seed.mjs";
 import { seeded } from "../integration/node/support/random.ts";
 import {
   type CountingLoad,
@@ -22,7 +24,6 @@ import { LossyDisk } from "./support/lossy-disk.ts";
 import { trySystem } from "./support/system.ts";
 
 const LOSSES = Number(process.env.RAFT_KV_TEST_LOSSES ?? 1);
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const REPEAT = `RAFT_KV_TEST_LOSSES=${LOSSES} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/chaos/lost-writes.test.ts`;
 const LIFE_MS_MIN = 2_000;
 const LIFE_MS_MAX = 3_000;

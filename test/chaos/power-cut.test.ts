@@ -6,6 +6,7 @@
  * To repeat seed 1 with 100 cuts:
  * `RAFT_KV_TEST_POWER_CUTS=100 RAFT_KV_TEST_SEED=1 npx vitest run test/chaos/power-cut.test.ts`
  */
+
 import {
   closeSync,
   fsyncSync,
@@ -20,6 +21,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import { SEED } from "../../scripts/seed.mjs";
 import { seeded } from "../integration/node/support/random.ts";
 import {
   type CountingLoad,
@@ -30,7 +32,6 @@ import { Disk, makeImage } from "./support/disks.ts";
 import { isRoot, SystemFault, system, trySystem } from "./support/system.ts";
 
 const CUTS = Number(process.env.RAFT_KV_TEST_POWER_CUTS ?? 3);
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const REPEAT = `RAFT_KV_TEST_POWER_CUTS=${CUTS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/chaos/power-cut.test.ts`;
 const LIFE_MS_MAX = 1_200;
 const IMAGE_MEBIBYTES = 384;

@@ -8,7 +8,9 @@
  *
  * `npm run soak -- --minutes 60` prints one line per minute and a final table.
  */
+
 import { expect, it } from "vitest";
+import { SEED } from "../../scripts/seed.mjs";
 import { seeded } from "../integration/node/support/random.ts";
 import { sleep } from "../integration/node/support/waiting.ts";
 import {
@@ -30,7 +32,6 @@ import {
 } from "./support/resource-usage.ts";
 
 const MINUTES = Number(process.env.RAFT_KV_SOAK_MINUTES ?? 0.4);
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 /** In shorter runs, growth rates would reflect only the warm-up. */
 const SLOPE_MINUTES_MIN = 10;
 /** The fraction of a run that is ignored while the heap, caches and logs fill. */

@@ -1,5 +1,5 @@
 /**
- * Simulates the TypeScript layer with new seeds each day. `scripts/simulate.mjs` runs more and
+ * Simulates the TypeScript layer with a few seeds. `scripts/simulate.mjs` runs more and
  * longer seeds, and selects tests by the "seed N," in their titles.
  *
  * RAFT_KV_SEEDS is the number of seeds and RAFT_KV_SEED the first. RAFT_KV_WAY selects one mode:
@@ -8,7 +8,9 @@
  * "transactions" (native shards, with transactions as the only background task) or "backlog" (a busy
  * queue and a hot key, whose load continues after the faults).
  */
+
 import { afterAll, expect, test } from "vitest";
+import { SEED } from "../../scripts/seed.mjs";
 import { STALL_MS_MAX } from "./invariants/progress.ts";
 import { simulate } from "./simulation.ts";
 import { simulateChurn } from "./turnover/churn.ts";
@@ -16,12 +18,10 @@ import { simulateEviction } from "./turnover/eviction.ts";
 import { simulateTurnover } from "./turnover/turnover.ts";
 
 const DEFAULT_SEEDS = 4;
-const DAY_MS = 24 * 60 * 60 * 1_000;
 /** Milliseconds of virtual time with load and faults. */
 const DEFAULT_DURATION_MS = 4_000;
 
-const today = Math.floor(Date.now() / DAY_MS);
-const first = Number(process.env.RAFT_KV_SEED ?? today * DEFAULT_SEEDS);
+const first = Number(process.env.RAFT_KV_SEED ?? SEED);
 const count = Number(process.env.RAFT_KV_SEEDS ?? DEFAULT_SEEDS);
 const duration = Number(process.env.RAFT_KV_DURATION ?? DEFAULT_DURATION_MS);
 const seeds = Array.from({ length: count }, (_, at) => first + at);

@@ -136,8 +136,7 @@ async fn assert_progress(engine: &Engine, cluster: &Cluster, request: &mut u64) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engine_survives_arbitrary_peer_input() {
-    let seed: u64 = rand::random();
-    eprintln!("seed {seed}");
+    let seed = crate::support::seed();
     let cluster = Cluster::start(3, seed, |_| {});
     cluster.create(&[0, 1, 2]).await;
     let engine = cluster.node(0).engine.clone();

@@ -89,8 +89,7 @@ async fn a_group_survives_leader_failure_and_a_full_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn no_committed_command_is_lost_or_duplicated_on_a_lossy_network() {
-    let seed = std::env::var("SEED").ok().and_then(|it| it.parse().ok());
-    let cluster = Cluster::start(3, seed.unwrap_or_else(rand::random), |_| {});
+    let cluster = Cluster::start(3, crate::support::seed(), |_| {});
     cluster.create(&[0, 1, 2]).await;
     cluster
         .router

@@ -1,19 +1,17 @@
-//! A short simulation for the regular test suite, with new seeds each day. For more and longer
-//! runs, use `cargo run -p raft-kv-simulation --release -- --seeds 1000`.
+//! A short simulation for the regular test suite. `RAFT_KV_TEST_SEED` is the first seed. For more
+//! and longer runs, use `cargo run -p raft-kv-simulation --release -- --seeds 1000`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
 
 use raft_kv_simulation::{Outcome, Plan, simulate};
 
 /// The number of seeds, and of faults per seed.
 const SEEDS: u64 = 40;
 const STEPS: u32 = 4;
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-fn first_of_today() -> u64 {
-    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since_1970.unwrap_or_default().as_secs() / DAY.as_secs() * SEEDS
+fn first_seed() -> u64 {
+    let given = std::env::var("RAFT_KV_TEST_SEED").ok();
+    given.and_then(|seed| seed.parse().ok()).unwrap_or(1)
 }
 
 fn plan(seed: u64) -> Plan {
@@ -24,8 +22,8 @@ fn plan(seed: u64) -> Plan {
 }
 
 #[test]
-fn invariants_hold_for_todays_seeds() {
-    let first = first_of_today();
+fn invariants_hold_for_many_seeds() {
+    let first = first_seed();
     eprintln!("{SEEDS} seeds from {first} on");
     let (next, follower_reads) = (AtomicU64::new(first), AtomicU64::new(0));
     let client_reads = AtomicU64::new(0);

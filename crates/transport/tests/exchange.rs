@@ -24,8 +24,7 @@ use tokio::sync::{Semaphore, mpsc};
 /// and respond in random order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_requests_arrive_in_order_and_answers_match() {
-    let seed: u64 = rand::random();
-    eprintln!("seed {seed}");
+    let seed = crate::support::seed();
     let (a, b) = (start(1), start(2));
     let (sender, mut arrived) = mpsc::channel::<(u64, tokio::sync::oneshot::Sender<Response>)>(3);
     let order = Arc::new(Mutex::new(Vec::new()));

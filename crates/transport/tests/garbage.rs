@@ -12,8 +12,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_from_a_client_does_not_affect_other_peers() {
-    let seed: u64 = rand::random();
-    eprintln!("seed {seed}");
+    let seed = crate::support::seed();
     let mut random = StdRng::seed_from_u64(seed);
     let (a, b) = (start(1), start(2));
     let peer = a.peer(&b);
@@ -47,8 +46,7 @@ async fn garbage_from_a_client_does_not_affect_other_peers() {
 /// The server is not a node: it sends random bytes, possibly none, and disconnects.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_sends_garbage_is_unreachable() {
-    let seed: u64 = rand::random();
-    eprintln!("seed {seed}");
+    let seed = crate::support::seed();
     let mut random = StdRng::seed_from_u64(seed);
     let a = start(1);
     for node in 2..22 {

@@ -2,13 +2,14 @@
  * With corrupt files, a node either has all acknowledged data or fails to open with DATA_CORRUPTED
  * and the location. It never crashes or silently loses data.
  */
+
 import { cpSync, readdirSync, readFileSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import { expect, it } from "vitest";
+import { SEED } from "../../../scripts/seed.mjs";
 import { seeded } from "../node/support/random.ts";
 import { run, scratchDirectory, start } from "./support/programs.ts";
 
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const KEYS = 200;
 const ROUNDS = 3;
 const BALLAST_BYTES = 2_000;

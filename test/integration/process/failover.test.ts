@@ -5,7 +5,9 @@
  * `RAFT_KV_TEST_KILLS=20 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/failover.test.ts` repeats
  * seed 1 with 20 kills.
  */
+
 import { expect, it } from "vitest";
+import { SEED } from "../../../scripts/seed.mjs";
 import { seeded } from "../node/support/random.ts";
 import {
   checkCounts,
@@ -19,7 +21,6 @@ import {
 } from "./support/cluster.ts";
 
 const KILLS = Number(process.env.RAFT_KV_TEST_KILLS ?? 4);
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const REPEAT = `RAFT_KV_TEST_KILLS=${KILLS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/integration/process/failover.test.ts`;
 const KEYS = 40;
 const ONE_SHARD = { maxShards: 1 };

@@ -8,15 +8,16 @@
  * To repeat seed 1 with 500 kills per load:
  * `RAFT_KV_TEST_KILLS=500 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/kill.test.ts`
  */
+
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
+import { SEED } from "../../../scripts/seed.mjs";
 import { seeded } from "../node/support/random.ts";
 import { type CountingLoad, Ledger, startCounter } from "./support/counting.ts";
 import { scratchDirectory, start } from "./support/programs.ts";
 
 const KILLS = Number(process.env.RAFT_KV_TEST_KILLS ?? 3);
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const LIFE_MS_MAX = 900;
 const REPEAT = `RAFT_KV_TEST_KILLS=${KILLS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/integration/process/kill.test.ts`;
 

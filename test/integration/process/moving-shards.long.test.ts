@@ -5,7 +5,9 @@
  * `RAFT_KV_TEST_KILLS=10 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/moving-shards.long.test.ts`
  * repeats seed 1 with 10 kills.
  */
+
 import { expect, it } from "vitest";
+import { SEED } from "../../../scripts/seed.mjs";
 import { seeded } from "../node/support/random.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 import {
@@ -21,7 +23,6 @@ import {
 } from "./support/cluster.ts";
 
 const KILLS = Number(process.env.RAFT_KV_TEST_KILLS ?? 4);
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const REPEAT = `RAFT_KV_TEST_KILLS=${KILLS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/integration/process/moving-shards.long.test.ts`;
 const KEYS = 120;
 const HASH_END = 2 ** 27;

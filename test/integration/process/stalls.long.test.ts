@@ -4,9 +4,11 @@
  *
  * `RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/stalls.long.test.ts` repeats seed 1.
  */
+
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
+import { SEED } from "../../../scripts/seed.mjs";
 import type { GroupView, StatusView } from "../../../ts/admin/types.ts";
 import { FLEET_NAME } from "../../../ts/cluster/placement/state.ts";
 import { pick, seeded } from "../node/support/random.ts";
@@ -23,7 +25,6 @@ import {
 } from "./support/cluster.ts";
 import { scratchDirectory } from "./support/programs.ts";
 
-const SEED = Number(process.env.RAFT_KV_TEST_SEED ?? Math.floor(Math.random() * 1_000_000));
 const ROUNDS = 3;
 const KEYS = 20;
 /** Queries queued while the process is paused. */

@@ -475,3 +475,11 @@ pub fn start_tracing() {
             .init();
     });
 }
+
+/// The run's seed, which `scripts/seed.mjs` provides.
+pub fn seed() -> u64 {
+    let given = std::env::var("RAFT_KV_TEST_SEED").ok();
+    let seed = given.and_then(|seed| seed.parse().ok()).unwrap_or(1);
+    eprintln!("repeat with RAFT_KV_TEST_SEED={seed}");
+    seed
+}

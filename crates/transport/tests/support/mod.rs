@@ -282,3 +282,11 @@ pub async fn assert_responds(peer: &Peer) {
     let answer = within(peer.request(1, numbered(9, 1), soon())).await;
     assert_eq!(answer, Ok(echoed(9, 1)));
 }
+
+/// The run's seed, which `scripts/seed.mjs` provides.
+pub fn seed() -> u64 {
+    let given = std::env::var("RAFT_KV_TEST_SEED").ok();
+    let seed = given.and_then(|seed| seed.parse().ok()).unwrap_or(1);
+    eprintln!("repeat with RAFT_KV_TEST_SEED={seed}");
+    seed
+}
