@@ -8,6 +8,9 @@ import { fileURLToPath } from "node:url";
 /** The root of the repository. */
 export const ROOT = fileURLToPath(new URL("..", import.meta.url));
 
+// Keeps the credentials that tests and benchmarks generate out of the real home directory.
+process.env.RAFT_KV_HOME ??= join(ROOT, "target");
+
 /** An expected failure, printed without a stack trace. */
 export class ScriptError extends Error {}
 
