@@ -5,7 +5,8 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { VERSION } from "../../../ts/base/version.ts";
-import type { RaftKVNode } from "../../../ts/index.ts";
+import { openStore, type RaftKVNode } from "../../../ts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
 import {
   newNode,
   openNode,
@@ -13,10 +14,12 @@ import {
   scratchDirectory,
 } from "../../integration/node/support/nodes.ts";
 import { eventually, shardNames } from "../../integration/node/support/waiting.ts";
-import { ADDRESSES, COUNT, contents, SPLIT_KEYS, sum, values } from "./program.mjs";
+import { ADDRESSES, COUNT, contents, JOBS, SPLIT_KEYS, sum, values } from "./program.mjs";
 import { unpackSample } from "./samples.mjs";
 
 const KEYSPACES = ["values", "counts", "split"];
+/** The six keys of the store, and the head of the queue. */
+const PART_KEYS = 7;
 const PATIENT = { timeout: 5_000, retry: 20 };
 
 // The samples' addresses are fixed, so concurrent runs of this file take turns.
@@ -56,11 +59,22 @@ async function checkKeyspaces({ kv }: RaftKVNode): Promise<void> {
   expect(await read("split", integers)).toEqual(integers);
 }
 
+/** The samples have a store and a queue from 0.3.0 on. */
+async function checkParts({ kv }: RaftKVNode): Promise<void> {
+  const store = await openStore({ kv, name: "store" });
+  const keys = ["a0", "b0", "a1", "b1", "a2", "b2"];
+  expect(await Promise.all(keys.map((key) => store.get(key, PATIENT)))).toEqual([0, 0, 1, 1, 2, 2]);
+  const { jobs } = await (await openQueue("jobs", { kv })).list("waiting");
+  expect(jobs).toMatchObject(JOBS);
+}
+
 describe.each([
   { release: "0.1.0", isMidSplit: true },
   { release: "0.2.0-format-5", isMidSplit: true },
   { release: "0.2.0-format-7", isMidSplit: false },
-])("release $release", ({ release, isMidSplit }) => {
+  { release: "0.3.0", isMidSplit: true, hasParts: true },
+  { release: "0.4.0", isMidSplit: true, hasParts: true },
+])("release $release", ({ release, isMidSplit, hasParts }) => {
   const unpack = () => unpackSample(`cluster-${release}.json.br`, scratchDirectory());
 
   it("upgrades by stopping all nodes, and serves before the last one returns", async () => {
@@ -71,6 +85,7 @@ describe.each([
     await expect.poll(splits).toBe(Number(isMidSplit));
     await Promise.all([first, second].map(bindModules));
     await checkKeyspaces(first);
+    if (hasParts) await Promise.all([first, second].map(checkParts));
     for (const { kv } of [first, second])
       await kv.openKeyspace("new", values, null, { maxShards: 1 }, { ordered: true });
     const added = second.kv.atomic().command("new", "a", { add: 1 });
@@ -78,6 +93,7 @@ describe.each([
 
     const third = await start(sample, 2);
     await bindModules(third);
+    if (hasParts) await checkParts(third);
     await third.kv.bindKeyspace("new", values);
     await eventually("the split, the migration and rebalancing to finish", async () => {
       const { healthy, transfers } = await third.fleet.admin.status();
@@ -97,6 +113,7 @@ describe.each([
     // From here on, every quorum includes the node that returned last.
     await first.close();
     await checkKeyspaces(third);
+    if (hasParts) await checkParts(third);
     expect(await third.fleet.command("sum", 4, PATIENT)).toBe(10);
     expect(await third.kv.command("counts", 0, { add: 1 }, PATIENT)).toBe(COUNT + 1);
   });
@@ -105,7 +122,8 @@ describe.each([
     const node = await openNode(QUICK);
     for (const name of KEYSPACES) await node.kv.openKeyspace(name, values, null, { maxShards: 1 });
     const { keys } = await node.fleet.admin.restore(join(unpack(), "backup"));
-    expect(keys).toBe(contents.length + 3 + SPLIT_KEYS);
+    expect(keys).toBe(contents.length + 3 + SPLIT_KEYS + (hasParts ? PART_KEYS : 0));
     await checkKeyspaces(node);
+    if (hasParts) await checkParts(node);
   });
 });

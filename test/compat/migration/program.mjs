@@ -53,5 +53,8 @@ export const LAYERED = 10;
 /** In the cluster samples, the keyspace "split" maps each integer below this to itself. */
 export const SPLIT_KEYS = 200;
 
+/** The waiting jobs in the cluster samples from 0.3.0 on. */
+export const JOBS = [0, 1, 2].map((at) => ({ id: `job-${at}`, data: { at: new Date(at) } }));
+
 /** The addresses of the cluster samples' nodes. Their ports are below those of other tests. */
 export const ADDRESSES = ["127.0.0.1:9471", "127.0.0.1:9472", "127.0.0.1:9473"];

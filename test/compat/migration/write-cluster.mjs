@@ -7,6 +7,7 @@
  * | `0.1.0` | 0.1.0, with legacy shards | in the middle of a split |
  * | `0.2.0-format-5` | 0.2.0 with directory format 5 | in the middle of a split |
  * | `0.2.0-format-7` | 0.2.0 with directory format 7 | at rest |
+ * | `0.3.0`, `0.4.0` | Those releases, with a store, a queue and a transaction too | in the middle of a split |
  */
 import assert from "node:assert";
 import { spawnSync } from "node:child_process";
@@ -15,7 +16,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { ADDRESSES, COUNT, contents, SPLIT_KEYS, sum, values } from "./program.mjs";
+import { ADDRESSES, COUNT, contents, JOBS, SPLIT_KEYS, sum, values } from "./program.mjs";
 import { packDirectory } from "./samples.mjs";
 
 /** @typedef {import("raft-kv").RaftKVNode} Node */
@@ -61,6 +62,7 @@ async function fill(root) {
   for (let round = 0; round < COUNT; round++)
     await Promise.all(nodes.map((it, key) => it.kv.command("counts", key, { add: 1 }, PATIENT)));
   for (let key = 0; key < SPLIT_KEYS; key++) await kv.command("split", key, { set: key }, PATIENT);
+  if (name >= "0.3.0") await fillParts(nodes);
   await until(async () => {
     const { healthy, transfers } = await fleet.admin.status();
     const shards = await kv.shards("values");
@@ -70,6 +72,20 @@ async function fill(root) {
   });
   await fleet.admin.backup(join(root, "backup"));
   if (stop === "mid-split") await splitUntilHandoff(/** @type {Node} */ (nodes[0]));
+}
+
+/** @param {readonly Node[]} nodes */
+async function fillParts(nodes) {
+  const url = pathToFileURL(resolve(release));
+  const { openStore } = await import(url.href);
+  const { openQueue } = await import(new URL("parts.mjs", url).href);
+  for (const [at, { kv }] of nodes.entries()) {
+    const store = await openStore({ kv, name: "store" });
+    await store.atomic().set(`a${at}`, at).set(`b${at}`, at).commit();
+    const { id, data } = /** @type {(typeof JOBS)[number]} */ (JOBS[at]);
+    const queue = await openQueue("jobs", { kv });
+    await queue.add(data, { id, ...(name >= "0.4.0" && { timeout: 60_000 }) });
+  }
 }
 
 /**
