@@ -98,14 +98,14 @@ interface Waiter {
   reject(error: unknown): void;
 }
 
-/** The receiver schedules each lane separately. `own` is for internal reads. */
-type Lane = "own" | "light" | "heavy";
+/** The receiver schedules each class separately. `own` is for internal reads. */
+type ReadClass = "own" | "light" | "heavy";
 
 interface Batch {
   readonly node: number;
   /** The group of a batch of deferred reads, or `null` for a regular batch. */
   readonly apart: number | null;
-  readonly lane: Lane;
+  readonly readClass: ReadClass;
   readonly reads: WireRead[];
   readonly waiting: Waiter[];
   limitMs: number;
@@ -190,7 +190,11 @@ export class ReadCalls {
     const left = Math.ceil(question.until - now);
     waiter.timeoutMs = Math.min(Math.ceil(call.timeout), left);
     waiter.weight = this.windows.enter(window);
-    const batch = this.batch(window.node, question.isDeferred ? group : null, laneOf(call, waiter));
+    const batch = this.batch(
+      window.node,
+      question.isDeferred ? group : null,
+      readClassOf(call, waiter),
+    );
     batch.reads.push([group, kind, request]);
     batch.waiting.push(waiter);
     batch.limitMs = Math.max(
@@ -212,13 +216,13 @@ export class ReadCalls {
     return reads.length === READS_PER_CALL_MAX / 2 && !this.inFlight.has(node);
   }
 
-  private batch(node: number, apart: number | null, lane: Lane): Batch {
+  private batch(node: number, apart: number | null, readClass: ReadClass): Batch {
     for (const open of this.open)
-      if (open.node === node && open.apart === apart && open.lane === lane) return open;
+      if (open.node === node && open.apart === apart && open.readClass === readClass) return open;
     const batch: Batch = {
       node,
       apart,
-      lane,
+      readClass,
       reads: [],
       waiting: [],
       limitMs: 0,
@@ -247,7 +251,7 @@ export class ReadCalls {
     else this.inFlight.set(node, count);
   }
 
-  private send({ node, apart, lane, limitMs, waitMs, weight, reads, waiting }: Batch): void {
+  private send({ node, apart, readClass, limitMs, waitMs, weight, reads, waiting }: Batch): void {
     const mayHurry = apart === null;
     const message = {
       type: READ_CALL,
@@ -256,7 +260,7 @@ export class ReadCalls {
       mayPutOff: true,
       mayHurry,
       waitMs,
-      lane,
+      lane: readClass,
       weight,
     };
     const call = this.calls.call(node, message, limitMs);
@@ -289,7 +293,7 @@ export class ReadCalls {
   }
 }
 
-function laneOf({ isOwn }: CallSettings, { weight }: Waiter): Lane {
+function readClassOf({ isOwn }: CallSettings, { weight }: Waiter): ReadClass {
   if (isOwn) return "own";
   return weight > READ_WEIGHT_INITIAL ? "heavy" : "light";
 }

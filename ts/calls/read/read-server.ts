@@ -168,7 +168,7 @@ function elsewhere(replica: Replica): WireAnswer {
 }
 
 /**
- * Keeps slow reads from delaying the engine's other events. Each lane of each node gets an equal
+ * Keeps slow reads from delaying the engine's other events. Each class of reads (`lane`) of each node gets an equal
  * share of time, and a message that outwaits its sender's limit does not run.
  */
 export class ReadQueue {

@@ -19,7 +19,7 @@ import {
   cacheModule,
   type Entry,
 } from "./module.ts";
-import { type Computed, SingleFlight, type Turn } from "./single-flight.ts";
+import { type Computed, type FetchPermit, SingleFlight } from "./single-flight.ts";
 
 /** Options of {@link openCache}. */
 export interface CacheOptions extends LocalReadsOptions {
@@ -193,28 +193,28 @@ export class Cache {
       throw invalidOption("The compute argument", compute, "a function");
     const settings = this.resolveOptions(options);
     const calledAt = this.singleFlight.nextSequence();
-    let turn: Turn | undefined;
+    let permit: FetchPermit | undefined;
     let computed: Computed | undefined;
     try {
       for (let refusals = 0; ; ) {
         const { entry, stale } = await this.lookUp(key);
         if (entry !== undefined) return entry.value as Value;
         if (computed !== undefined) return copyValue(computed.value) as Value;
-        turn ??= this.singleFlight.take(key);
-        if (turn === undefined) {
+        permit ??= this.singleFlight.take(key);
+        if (permit === undefined) {
           // The other call's result may already be outdated, so look the key up again.
           const outcome = await this.singleFlight.wait(key, calledAt);
           if (outcome !== undefined && "value" in outcome) computed = outcome;
-          else turn = outcome;
+          else permit = outcome;
           continue;
         }
         const wanted = { stale, lifetime: this.lease, insists: refusals++ === REFUSALS_MAX };
         const lease = await takeLease(this.keyspace, key, wanted);
-        if (lease !== null) return await this.compute(key, lease, compute, settings, turn);
+        if (lease !== null) return await this.compute(key, lease, compute, settings, permit);
         await waitForLeaseEnd(this.keyspace, key);
       }
     } finally {
-      turn?.end();
+      permit?.end();
     }
   }
 
@@ -278,9 +278,9 @@ export class Cache {
     { id, hold, release, done }: Lease,
     compute: () => Value | Promise<Value>,
     { lifetime, tags }: EntrySettings,
-    turn: Turn,
+    permit: FetchPermit,
   ): Promise<Value> {
-    const stop = hold(turn.pass);
+    const stop = hold(permit.pass);
     try {
       // Read the versions first, so that an invalidation during `compute` applies to its result.
       const versions = await this.versions(tags, lifetime);
@@ -293,12 +293,12 @@ export class Cache {
         .catch(rethrowIfPermanent);
       done();
       this.singleFlight.share(key, begunAt, value);
-      turn.end();
+      permit.end();
       await this.recordWrite(tags, size);
       return value;
     } catch (error) {
       release();
-      turn.pass();
+      permit.pass();
       await this.recordFailedWrite(tags, error);
       throw error;
     } finally {

@@ -2,8 +2,8 @@
 import { copyValue, RaftKVError } from "../../node/core-api.ts";
 
 /** The right to fetch an entry for all waiters. Only the first call of either method counts. */
-export interface Turn {
-  /** Passes the turn to the longest waiter, because there is still no entry. */
+export interface FetchPermit {
+  /** Passes the permit to the longest waiter, because there is still no entry. */
   pass(): void;
   /** Wakes all waiters to look the key up themselves. */
   end(): void;
@@ -15,13 +15,13 @@ export interface Computed {
 }
 
 /** Waiters in FIFO order, each with the sequence number of its call. */
-type WaitQueue = Map<(outcome?: Turn | Computed) => void, number>;
+type WaitQueue = Map<(outcome?: FetchPermit | Computed) => void, number>;
 
 const WAITERS_MAX = 100_000;
 
 /** Lets one call per key fetch a missing entry while the others wait without sending requests. */
 export class SingleFlight {
-  /** Has a queue for each key whose turn is taken. */
+  /** Has a queue for each key whose permit is taken. */
   private readonly queues = new Map<string, WaitQueue>();
   private sequence = 0;
 
@@ -30,19 +30,19 @@ export class SingleFlight {
     return ++this.sequence;
   }
 
-  /** Takes the key's turn, unless another call has it. */
-  take(key: string): Turn | undefined {
+  /** Takes the key's permit, unless another call has it. */
+  take(key: string): FetchPermit | undefined {
     if (this.queues.has(key)) return undefined;
     const queue: WaitQueue = new Map();
     this.queues.set(key, queue);
-    return this.turnOf(key, queue);
+    return this.permitFor(key, queue);
   }
 
   /**
-   * Resolves when the key should be looked up again, possibly with the turn or a shared value.
+   * Resolves when the key should be looked up again, possibly with the permit or a shared value.
    * @throws `OVERLOADED` if too many calls are waiting.
    */
-  wait(key: string, calledAt: number): Promise<Turn | Computed | undefined> {
+  wait(key: string, calledAt: number): Promise<FetchPermit | Computed | undefined> {
     const queue = this.queues.get(key);
     if (queue?.size === WAITERS_MAX) {
       const message = `${WAITERS_MAX} calls are waiting for one cache entry. Check why its computation is slow or failing.`;
@@ -69,7 +69,7 @@ export class SingleFlight {
     }
   }
 
-  private turnOf(key: string, queue: WaitQueue): Turn {
+  private permitFor(key: string, queue: WaitQueue): FetchPermit {
     let isOver = false;
     const end = () => {
       if (isOver) return;
@@ -82,7 +82,7 @@ export class SingleFlight {
       if (isOver || next === undefined) return end();
       isOver = true;
       queue.delete(next);
-      next(this.turnOf(key, queue));
+      next(this.permitFor(key, queue));
     };
     return { pass, end };
   }
