@@ -1,22 +1,9 @@
 /** Atomic counters. */
 
 import { checkArguments, invalidOption } from "../base/validation.ts";
-import type { Keyspace, ValuePerKey } from "../node/core-api.ts";
+import type { Keyspace } from "../node/core-api.ts";
+import { type Change, countersModule } from "./counters-module.ts";
 import { openPart, type PartOptions } from "./part.ts";
-
-type Change = { readonly add: number } | { readonly set: number };
-
-export const countersModule: ValuePerKey<number, string, Change, number, null, number> = {
-  kind: "counters",
-  builtInVersion: 1,
-  command: (before = 0, _size, _name, change) => {
-    const next = "add" in change ? before + change.add : change.set;
-    if (!Number.isFinite(next)) throw new Error(`the counter would be ${next}`);
-    // A missing counter reads as 0, so 0 need not be stored.
-    return [next, 1, next === 0 ? undefined : next, 1];
-  },
-  query: (value) => [value, 1],
-};
 
 /** Named atomic counters shared by all processes. Created by {@link openCounters}. */
 export class Counters {

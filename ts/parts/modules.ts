@@ -1,8 +1,8 @@
 /** The modules of all parts and adapters. */
 import type { ValuePerKey } from "../node/core-api.ts";
 import { cacheModule } from "./cache/module.ts";
-import { countersModule } from "./counters.ts";
-import { leaderboardsModule } from "./leaderboard/leaderboards.ts";
+import { countersModule } from "./counters-module.ts";
+import { leaderboardsModule } from "./leaderboard/module.ts";
 import { lockModule } from "./lock/module.ts";
 import { messagesModule } from "./messages.ts";
 import { nextCacheModule } from "./nextjs/module.ts";
@@ -12,9 +12,9 @@ import { expressLimitModule } from "./rate-limit/express-module.ts";
 import { flexibleLimitModule } from "./rate-limit/flexible-module.ts";
 import { limitModule } from "./rate-limit/module.ts";
 import { throttlerModule } from "./rate-limit/throttler-module.ts";
-import { sessionsModule } from "./sessions.ts";
+import { sessionsModule } from "./sessions-module.ts";
 import { storeModule } from "./store/module.ts";
-import { valuesModule } from "./values.ts";
+import { valuesModule } from "./values-module.ts";
 
 /** Members run these for clients. Each `kind` is stored in the directory, and must not change. */
 export const PART_MODULES = [

@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { connect, type NodeOptions, type RaftKVNode, type ValuePerKey } from "../../../ts/index.ts";
-import { countersModule } from "../../../ts/parts/counters.ts";
+import { countersModule } from "../../../ts/parts/counters-module.ts";
 import { openCounters, openLocks, openPart } from "../../../ts/parts/index.ts";
 import { PART_MODULES } from "../../../ts/parts/modules.ts";
 import { serve } from "../cli/servers.ts";
