@@ -22,6 +22,8 @@ export function memberOptions(
     listen: `${listen}:${port}`,
     advertise: `${dial}:${port}`,
     seeds: ports.map((seed) => `${dial}:${seed}`),
+    // Redis and etcd run without TLS too.
+    insecure: true,
     // A member on probation would get no leaders for ten minutes.
     nodeProbationPeriod: 0,
     // The delayed network is private to the benchmark, so the warning about a secret is moot.

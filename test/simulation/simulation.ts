@@ -228,6 +228,7 @@ class Simulation {
         ...{ listen: node.listen, seeds: this.nodes.slice(0, 3).map(({ listen }) => listen) },
         ...{
           dataDir: `/${node.name}`,
+          insecure: true,
           logger: null,
           balancingInterval: 100,
           nodeProbationPeriod: 0,

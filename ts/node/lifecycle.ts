@@ -1,6 +1,7 @@
 /** The lifecycle of a node, from `activate` to `close`. */
 import { AdminFunctions } from "../admin/admin.ts";
 import { Dashboard } from "../admin/dashboard/dashboard.ts";
+import type { Route } from "../admin/http/route.ts";
 import { AdminServer } from "../admin/http/server.ts";
 import type { QueuePorts } from "../admin/ports.ts";
 import { QueueMonitor } from "../admin/queues/monitor.ts";
@@ -11,10 +12,17 @@ import { scheduler } from "../base/flow/scheduler.ts";
 import { checkOptions } from "../base/validation.ts";
 import { asError, callError, inTurn, withOutcome } from "../calls/call.ts";
 import type { BuildMachine } from "../cluster/groups/local-groups.ts";
+import {
+  recordJoined,
+  recordNewDirectory,
+  withLoopbackSecurity,
+} from "../cluster/membership/loopback-security.ts";
 import { RaftKVEventEmitter } from "../config/logging/events.ts";
+import { consoleLogger, NodeLog } from "../config/logging/node-log.ts";
 import type { AdminSettings } from "../config/options/admin-settings.ts";
 import { checkZone } from "../config/options/checks.ts";
 import {
+  checkPeerPort,
   mergeNodeOptions,
   type NodeOptions,
   type NodeSettings,
@@ -162,6 +170,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     const settings = withAbsoluteDataDir(
       resolveNodeOptions(mergeNodeOptions(this.options, options)),
     );
+    checkPeerPort(settings);
     const { closeRequests } = this;
     while (this.state.name === "closing" || this.state.name === "left") {
       if (this.state.name === "closing") await this.state.done;
@@ -345,19 +354,26 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   async serve(settings: AdminSettings): Promise<AdminServer> {
     const { secret } = this.settings;
     if (secret === undefined || settings.tls !== undefined) {
-      return AdminServer.listen(settings, adminRoutes(this));
+      return this.listen(settings, adminRoutes(this));
     }
     // Inherit instead of spreading, which would drop the non-enumerable tokens.
     const tls = { value: await secret.certificates() };
     const secured: AdminSettings = Object.create(settings, { tls });
-    return AdminServer.listen(secured, adminRoutes(this));
+    return this.listen(secured, adminRoutes(this));
   }
 
   /** Starts a dashboard-only server, which the caller must close. */
   async serveDashboard(settings: AdminSettings, hasData: boolean): Promise<AdminServer> {
-    const server = await AdminServer.listen(settings, dashboardServerRoutes(this, hasData));
+    const server = await this.listen(settings, dashboardServerRoutes(this, hasData));
     // Start sampling now, so that the first visitor sees some history.
     this.dashboard.start();
+    return server;
+  }
+
+  private async listen(settings: AdminSettings, routes: readonly Route[]): Promise<AdminServer> {
+    const { logger = consoleLogger("admin"), logLevel } = this.settings;
+    const server = await AdminServer.listen(settings, routes);
+    server.saveToken((message) => new NodeLog(logger, logLevel).write("warn", message));
     return server;
   }
 
@@ -408,7 +424,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     try {
       // Start this first, so that probes are answered while the node waits for peers.
       if (settings.admin !== undefined) server = await this.serve(settings.admin);
-      const gateway = await this.join(zone, settings, state);
+      const gateway = await this.join(zone, await withLoopbackSecurity(settings), state);
       this.setActive({ ...gateway, server, service: undefined });
     } catch (error) {
       await server?.close();
@@ -421,11 +437,13 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   private async openShared(zone: string, settings: NodeSettings, state: Activating): Promise<void> {
     let core: Core | undefined;
     try {
-      const inMemory = { ...settings, dataDir: ":memory:" };
+      const secured = await withLoopbackSecurity(settings);
+      const inMemory = { ...secured, dataDir: ":memory:" };
       core = await Core.openAlone(zone, inMemory, this.events, [], this.openEngine);
       const client = { core, keyspaces: new LocalKeyspaces(core, { holdsLeases: true }) };
-      const shared = new SharedNode(client, settings, new NodeLifecycle({}, this.openEngine, this));
+      const shared = new SharedNode(client, secured, new NodeLifecycle({}, this.openEngine, this));
       state.shared = shared;
+      recordNewDirectory(settings);
       await shared.start(state.cancel.signal);
       for (const name of this.modules.keys()) core.modules.add(name);
       await shared.member.bind([...core.modules]);
@@ -446,10 +464,20 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     const modules = [...this.modules.keys()];
     const opened = (core: Core) => {
       state.core = core;
+      recordNewDirectory(settings, core.engine.identity().cluster === 0);
       state.onLocked?.();
       if (state.cancel.signal.aborted) core.cluster.cancelJoining();
     };
     const core = await Core.open(zone, settings, this.events, modules, opened, this.openEngine);
+    // A node without peers that 0.4.0 left open has no rolling upgrade to wait for.
+    const isAlone = core.fleet.nodes.size === 1 && settings.seeds.length === 0 && !settings.shared;
+    if (settings.isInOpenCluster && isAlone) {
+      core.log("warn", "this node has no peers, so from now on its port admits only this user");
+      await core.close();
+      const { isInOpenCluster: _, ...closed } = { ...settings, insecure: false };
+      return this.join(zone, await withLoopbackSecurity(closed), state);
+    }
+    recordJoined(settings);
     const keyspaces = new LocalKeyspaces(core);
     this.onJoined?.({ core, keyspaces });
     keyspaces.isStarting = () => (this.owner ?? this).isStarting;

@@ -55,7 +55,8 @@ export class ChaosNode extends ProcessNode {
     const own = JSON.stringify({ history, build: this.build, clockShift: this.clockShift });
     const program = [process.execPath, PROGRAM, options, own];
     const [command, ...args] = [...wrapper, ...shiftedBy(this.clockShift), ...program];
-    const spoken = { ...environment, RAFT_KV_TEST_LOG: "1" };
+    // The network namespaces are private. Unlike an option, the variable suits earlier builds.
+    const spoken = { RAFT_KV_INSECURE: "true", ...environment, RAFT_KV_TEST_LOG: "1" };
     const running = startCommand(command as string, args, spoken);
     running.process.stderr?.on("data", (text: string) => appendFileSync(this.nodeEnv.log, text));
     this.pid = undefined;

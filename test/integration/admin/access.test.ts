@@ -92,7 +92,7 @@ test("tokens grant read-only or full access, and probes need none", async () => 
     reader: GrantedAccess,
     operator: GrantedAccess,
   ])[] = [
-    [{}, "all", "all", "all"],
+    [{}, "probe", "probe", "probe"],
     [{ token: TOKEN }, "probe", "probe", "all"],
     [{ readToken: READ_TOKEN }, "probe", "look", "probe"],
     [{ token: TOKEN, readToken: READ_TOKEN }, "probe", "look", "all"],

@@ -210,7 +210,7 @@ describe("the option `admin`", () => {
     await node.fleet.activate("zone");
     expect(node.fleet.adminAddress).toBeNull();
     const server = await node.fleet.adminServer({ port: 0 });
-    expect((await fetch(`http://${server.address}/v1/status`)).status).toBe(200);
+    expect((await sendRequest(server.address, "/v1/status")).status).toBe(200);
     await server.close();
     await server.close();
     await expect(fetch(`http://${server.address}/v1/status`)).rejects.toThrow();

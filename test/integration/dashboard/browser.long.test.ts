@@ -107,7 +107,7 @@ describe("in Chromium", () => {
     await waitForText(page, "#keyspaces-count", /^1 of 40$/);
     await page.getByRole("link", { name: "kv39" }).click();
     await waitForText(page, ".charts table", /kv39_0/);
-    expect(page.url()).toBe(`${url}#/keyspaces/kv39`);
+    expect(page.url()).toBe(`${url.split("#")[0]}#/keyspaces/kv39`);
     expect(await page.title()).toBe("kv39 – raft-kv – raft-kv");
     await page.goBack();
     await waitForText(page, "#keyspaces-count", /^1 of 40$/);
@@ -308,7 +308,7 @@ describe("in Chromium", () => {
       "Recent history as a table",
     ]);
     await page.press("#skip", "Enter");
-    expect(page.url()).toBe(`${url}#/keyspaces/kv`);
+    expect(page.url()).toBe(`${url.split("#")[0]}#/keyspaces/kv`);
     // Reduced motion disables animation.
     await page.emulateMedia({ reducedMotion: "reduce" });
     const moves = `getComputedStyle(document.querySelector(".shard")).transitionDuration`;

@@ -6,6 +6,7 @@ import { keysOf } from "../../../ts/admin/dashboard/page/cells.ts";
 import { HASHES } from "../../../ts/admin/dashboard/types.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
+import { generatedAuthorization } from "../admin/support/requests.ts";
 import { newClient, openCounts, startMembers } from "../clients/members.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -23,7 +24,7 @@ const PAGES = ["/", "/dashboard", "/dashboard/app.js", "/dashboard/style.css"];
 /** Sends a request with the given Host header, as after DNS rebinding. */
 function statusFor(address: string, host: string): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
-    const options = { headers: { host } };
+    const options = { headers: { host, ...generatedAuthorization(address) } };
     const asking = request(`http://${address}/dashboard/stream`, options, (response) => {
       resolve(response.statusCode);
       response.destroy();
@@ -37,7 +38,7 @@ describe("the page", () => {
   test("is self-contained and runs only its own script", async () => {
     const node = await openNode();
     const { address, url } = await node.fleet.dashboard({ port: 0 });
-    expect(url).toBe(`http://${address}/dashboard`);
+    expect(url).toMatch(new RegExp(`^http://${address}/dashboard#token=[\\w-]{32}$`));
     expect(address).toMatch(/^127\.0\.0\.1:/);
     for (const path of PAGES) {
       const response = await fetch(`http://${address}${path}`);
@@ -89,12 +90,19 @@ describe("access control", () => {
     await expect(openStream(address, TOKEN)).rejects.toThrow();
   });
 
+  test("shows nothing without the token that it generated for its link", async () => {
+    const node = await openNode();
+    const { address, url } = await node.fleet.dashboard({ port: 0, data: true });
+    expect((await fetch(`http://${address}/dashboard/stream`)).status).toBe(401);
+    await waitForView(address, () => true, url.split("#token=")[1]);
+  });
+
   test("rejects foreign Origin and Host headers", async () => {
     const node = await openNode();
     const { address } = await node.fleet.dashboard({ port: 0 });
     expect(await statusFor(address, "evil.example")).toBe(401);
     expect(await statusFor(address, address)).toBe(200);
-    const headers = { origin: "http://evil.example" };
+    const headers = { origin: "http://evil.example", ...generatedAuthorization(address) };
     const foreign = await fetch(`http://${address}/dashboard/stream`, { headers });
     expect(foreign.status).toBe(401);
     expect(foreign.headers.get("access-control-allow-origin")).toBeNull();

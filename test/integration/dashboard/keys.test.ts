@@ -191,7 +191,9 @@ describe("access", () => {
     await fill(node, ["a"]);
     const serve = async (options: object) =>
       (await node.fleet.dashboard({ port: 0, ...options })).address;
-    expect(await statuses(await serve({}), "none")).toEqual(["403"]);
+    const plain = await node.fleet.dashboard({ port: 0 });
+    const generated = plain.url.split("#token=")[1]!;
+    expect(await statuses(plain.address, "wrong", generated)).toEqual(["401", "403"]);
     expect(await statuses(await serve({ token: TOKEN }), "wrong", TOKEN)).toEqual(["401", "403"]);
     const address = await serve({ data: true, ...TOKENS });
     const got = await statuses(address, "wrong", READ_TOKEN, DATA_TOKEN, TOKEN);

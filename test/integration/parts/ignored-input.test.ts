@@ -7,6 +7,7 @@ import { openRateLimiterClient } from "../../../ts/adapters/rate-limiter-flexibl
 import type { ValuePerKey } from "../../../ts/index.ts";
 import * as parts from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import { generatedAuthorization } from "../admin/support/requests.ts";
 
 class OrderId {
   readonly #text = "order-7";
@@ -142,8 +143,9 @@ it.each([
   ["GET", "watch?keyspace=values&prefix=a", "prefix"],
   ["GET", "watch?keyspace=values&present=yes", "true or false"],
 ])("rejects %s /v1/%s", async (method, path, message) => {
-  const headers = { "content-type": "application/json" };
-  const response = await fetch(`http://${api.fleet.adminAddress}/v1/${path}`, { method, headers });
+  const address = api.fleet.adminAddress as string;
+  const headers = { "content-type": "application/json", ...generatedAuthorization(address) };
+  const response = await fetch(`http://${address}/v1/${path}`, { method, headers });
   expect(response.status).toBe(400);
   expect(await response.text()).toContain(message);
 });

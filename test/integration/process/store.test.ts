@@ -1,5 +1,6 @@
 /** The plain store in scripts, and in a cluster of three processes. */
 import { expect, it } from "vitest";
+import { sendRequest } from "../admin/support/requests.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { type Running, scratchDirectory, startCommand } from "./support/programs.ts";
 
@@ -75,7 +76,7 @@ it("three processes share atomic updates and survive the loss of one", async () 
     Promise.all(members.map((member) => member.line((line) => line.startsWith(start))));
   await lines("done");
   const safety = async () =>
-    (await fetch(`http://${admin}/v1/safe-to-stop?node=${seeds[0]}`)).json();
+    (await sendRequest(admin!, `/v1/safe-to-stop?node=${seeds[0]}`)).json();
   await expect.poll(safety).toMatchObject({ safe: true });
   members.shift()!.process.kill("SIGKILL");
   for (const member of members) member.process.kill("SIGUSR2");

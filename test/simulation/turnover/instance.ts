@@ -62,7 +62,7 @@ export class Instance {
     const options = { ...service.options(), listen, dataDir: `/${name}`, logger, ...overrides };
     this.starts++;
     this.owner = { alive: true };
-    const lifecycle = new NodeLifecycle(options, world.opener(this.owner));
+    const lifecycle = new NodeLifecycle({ ...options, insecure: true }, world.opener(this.owner));
     this.lifecycle = lifecycle;
     void world.time.as(this.owner, () =>
       this.live(lifecycle).catch((error) => world.time.fail(error)),

@@ -22,6 +22,8 @@ class World {
   readonly running = new Map<string, Process>();
   /** Members of each cluster, as its fleet knows. */
   readonly fleets = new Map<number, Set<number>>();
+  /** The addresses of each shared DNS name. */
+  readonly names = new Map<string, readonly string[]>();
   readonly said: string[] = [];
   readonly warnings: string[] = [];
   time = 0;
@@ -53,7 +55,13 @@ class Process implements JoinPorts {
 
   invitationInterval = 250;
   inviter = () => undefined;
-  behind = () => [];
+  bootstrapExpect: number | undefined;
+  ownHosts: readonly string[] = [];
+  behind(seed: string): readonly string[] {
+    const addresses = this.world.names.get(seed) ?? [];
+    return addresses.length > 1 ? addresses : [];
+  }
+
   cluster = () => this.disk.cluster;
   hasFleet = () => this.disk.fleet;
 
@@ -139,7 +147,7 @@ class Process implements JoinPorts {
 
   private async reach(address: string): Promise<Process> {
     await this.step();
-    const other = this.world.running.get(address);
+    const other = this.world.running.get(this.world.names.get(address)?.[0] ?? address);
     if (!other?.alive || this.world.random() < 0.2) {
       throw new RaftKVError("NO_LEADER", "not reached");
     }
@@ -226,6 +234,71 @@ it("a node retries when its seed is closing", async () => {
   await joinCluster(joining);
   expect(asked).toBeGreaterThan(1);
   expect(joining.disk.cluster).toBe(1000);
+});
+
+describe("empty nodes behind a shared DNS name", () => {
+  const SEED = "service:1";
+  const address = (node: number) => `10.0.0.${node}:1`;
+
+  /** Runs `empty` nodes for a minute. The name also lists `down` nodes that do not answer. */
+  async function run(empty: number, down: number, configure: (node: Process) => void = () => {}) {
+    const world = new World(1, () => 0.99);
+    const addresses = Array.from({ length: empty + down }, (_, at) => address(at + 1));
+    world.names.set(SEED, addresses);
+    const nodes = addresses.slice(0, empty).map((own, at) => {
+      const node = new Process(world, at + 1, own, [SEED], { cluster: 0, fleet: false });
+      configure(node);
+      world.running.set(own, node);
+      return node;
+    });
+    const joining = nodes.map((node) => joinCluster(node).catch((error: unknown) => error));
+    while (world.time < 60_000 && !nodes.every(({ isIn }) => isIn)) await null;
+    return { world, nodes, joining };
+  }
+
+  it.each([
+    { empty: 1, down: 0, reason: "1 of 3" },
+    { empty: 2, down: 0, reason: "2 of 3" },
+    { empty: 1, down: 2, reason: "1 of 3" },
+    { empty: 3, down: 3, reason: address(4) },
+  ])("$empty wait for the member with the data, with $down more listed", async (given) => {
+    const { world, nodes, joining } = await run(given.empty, given.down);
+    expect(world.fleets.size).toBe(0);
+    expect(world.said.at(-1)).toMatch(new RegExp(`^warn .*${given.reason}.*bootstrapExpect`));
+
+    await runUntilIn(world, 9, address(9), [SEED], { cluster: 7, fleet: true });
+    world.names.set(SEED, [...nodes.map((node) => node.address), address(9)]);
+    await Promise.all(joining);
+    expect(nodes.map(({ disk }) => disk.cluster)).toEqual(nodes.map(() => 7));
+  });
+
+  it.each([
+    { empty: 3, down: 0, bootstrapExpect: undefined },
+    { empty: 5, down: 0, bootstrapExpect: 5 },
+    { empty: 1, down: 0, bootstrapExpect: 1 },
+    { empty: 3, down: 2, bootstrapExpect: 3 },
+  ])("$empty found one cluster with bootstrapExpect $bootstrapExpect", async (given) => {
+    const { bootstrapExpect } = given;
+    const { world } = await run(given.empty, given.down, (node) => {
+      node.bootstrapExpect = bootstrapExpect;
+    });
+    expect([...world.fleets.values()].map(({ size }) => size)).toEqual([given.empty]);
+  });
+
+  it("wait for a higher bootstrapExpect", async () => {
+    const { world, nodes } = await run(4, 0, (node) => {
+      node.bootstrapExpect = 5;
+    });
+    for (const node of nodes) node.alive = false;
+    expect(world.fleets.size).toBe(0);
+  });
+
+  it("a node founds alone behind its own host name", async () => {
+    const { world } = await run(1, 0, (node) => {
+      node.ownHosts = ["SERVICE"];
+    });
+    expect(world.fleets.size).toBe(1);
+  });
 });
 
 describe("a node that cannot join", () => {

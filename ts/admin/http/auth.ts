@@ -10,6 +10,7 @@ import type { TLSSocket } from "node:tls";
 import { unquote } from "../../base/environment.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { type AdminSettings, isLoopback } from "../../config/options/admin-settings.ts";
+import { tokenFile } from "../../config/options/generated-credentials.ts";
 import type { Access, Route } from "./route.ts";
 
 /** Rejects an unauthorized request. @throws `ACCESS_DENIED` */
@@ -26,8 +27,15 @@ export function checkAccess(
     throw denied("cross-origin requests are not allowed");
   }
   const access = route?.access ?? "operators";
-  const problem = access === "anybody" ? null : denialReason(request, access, settings);
-  if (problem !== null) throw denied(problem);
+  if (access === "anybody" || (settings.isTokenGenerated && route?.path === "/metrics")) return;
+  const problem = denialReason(request, access, settings);
+  if (problem === null) return;
+  if (!settings.isTokenGenerated) throw denied(problem);
+  const { localAddress = "", localPort = 0 } = request.socket;
+  throw denied(
+    `${problem}. The node generated it in ~/.raft-kv/${tokenFile(localAddress, localPort)}, where ` +
+      "the CLI finds it if it runs as the node's user. To choose a token, set admin.token",
+  );
 }
 
 /** Returns `null` if the request has the required access. */

@@ -2,9 +2,10 @@
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
-import { RaftKVError } from "../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
 import type { AdminSettings } from "../../config/options/admin-settings.ts";
+import { saveAdminToken } from "../../config/options/generated-credentials.ts";
 import { decodeText, invalidInput, parseJson, parseRequestUrl } from "../input.ts";
 import type { Json } from "../types.ts";
 import { checkAccess, checkContentType } from "./auth.ts";
@@ -59,6 +60,7 @@ export class AdminServer {
   private readonly open = new Set<AbortController>();
   private activeRequests = 0;
   private streams = 0;
+  private deleteToken: (() => void) | undefined;
 
   private constructor(settings: AdminSettings, routes: readonly Route[]) {
     this.settings = settings;
@@ -114,8 +116,21 @@ export class AdminServer {
     return family === "IPv6" ? `[${address}]:${port}` : `${address}:${port}`;
   }
 
+  /** Saves a generated token for this user. A failure only warns, because probes need no token. */
+  saveToken(warn: (message: string) => void): void {
+    const { token, isTokenGenerated } = this.settings;
+    if (token === undefined || !isTokenGenerated) return;
+    const { address, port } = this.server.address() as AddressInfo;
+    try {
+      this.deleteToken = saveAdminToken(address, port, token);
+    } catch (error) {
+      warn(`the CLI cannot use the server at ${this.address}, because ${messageOf(error)}`);
+    }
+  }
+
   /** Stops listening and closes all connections. Idempotent. */
   async close(): Promise<void> {
+    this.deleteToken?.();
     for (const controller of this.open) controller.abort();
     if (!this.server.listening) return;
     await new Promise<void>((resolve) => {

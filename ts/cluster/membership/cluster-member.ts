@@ -28,6 +28,7 @@ import {
   invitationInterval,
   type JoinPorts,
   joinCluster,
+  ownHosts,
   requestReadmission,
   type SeedStatus,
   seedRpcTimeout,
@@ -374,6 +375,8 @@ export class ClusterMember {
         this.hostsPerSeed.set(seed, addresses.length);
         return addresses;
       },
+      bootstrapExpect: core.settings.bootstrapExpect,
+      ownHosts: ownHosts(core.settings),
       callTime: seedRpcTimeout(core.settings),
       invitationInterval: invitationInterval(core.settings),
       inviter: () => this.invitations.inviter,

@@ -9,12 +9,18 @@
  *   a second cluster when the founder restarts with an empty directory.
  * - If that address resolves to several nodes, the one with the smallest id founds, after waiting
  *   long enough to discover a cluster founded by another.
+ * - A DNS name that nodes share may omit those that are down, so the founder first waits for an
+ *   expected number of empty nodes, and for all that the name lists.
  * - A running cluster whose seeds are gone sends invitations to the founder's address. The founder
  *   listens for invitations first, and joins that cluster instead.
  * - A node that can neither join nor found waits, and logs the reason.
  */
+import { isIP } from "node:net";
+import { hostname } from "node:os";
 import { isTransient, messageOf, RaftKVError } from "../../base/errors.ts";
 import { BOOTSTRAP_MS, JOIN_RETRY_MS } from "../../base/limits.ts";
+import { splitAddress } from "../../config/options/admin-settings.ts";
+import type { NodeSettings } from "../../config/options/node-options.ts";
 import { isDataDirRejected } from "../../replica/addon/errors.ts";
 
 /** Shortest timeout for an RPC to a seed. */
@@ -25,6 +31,8 @@ const SEED_CALL_ROUND_TRIPS = 5;
 export const JOIN_WARNING_MS = 5_000;
 
 const INVITATION_INTERVAL_MS_MAX = 250;
+/** The default of `bootstrapExpect` behind a shared name: the smallest fault-tolerant cluster. */
+const SHARED_NAME_EXPECT = 3;
 
 /** A seed's reply to the status RPC. */
 export interface SeedStatus {
@@ -52,6 +60,10 @@ export interface JoinPorts {
   readonly seeds: readonly string[];
   /** All addresses of a seed whose name resolved to several hosts when it was last dialed. */
   behind(seed: string): readonly string[];
+  /** The option of that name. */
+  readonly bootstrapExpect: number | undefined;
+  /** See `ownHosts`. */
+  readonly ownHosts: readonly string[];
   /** See `seedRpcTimeout`. */
   readonly callTime: number;
   /** See `invitationInterval`. */
@@ -107,6 +119,12 @@ export function foundingSeed(seeds: readonly string[]): string {
   return [...seeds].sort()[0] ?? "";
 }
 
+/** The host names that are known to mean this node alone. */
+export function ownHosts({ listen, advertise }: NodeSettings): string[] {
+  const addresses = [listen, advertise].filter((address) => address !== undefined);
+  return ["localhost", hostname(), ...addresses.map((address) => splitAddress(address).host)];
+}
+
 /** The result of probing every seed once. */
 interface SeedProbe {
   /** Seeds that have a cluster. */
@@ -119,6 +137,10 @@ interface SeedProbe {
   readonly silent: string[];
   /** Seeds that are rejoining a cluster, which this node will then join. */
   readonly returning: string[];
+  /** The nodes that answered at each seed, including this one. */
+  readonly answered: Map<string, Set<number>>;
+  /** Unreachable addresses of seeds that resolve to several. */
+  readonly absent: { readonly seed: string; readonly address: string }[];
   /** A permanent rejection by a seed, if any. */
   readonly refusal: RaftKVError | undefined;
 }
@@ -266,21 +288,24 @@ class Join {
       preceded: [],
       silent: [],
       returning: [],
+      answered: new Map(),
+      absent: [],
     };
     let refusal: RaftKVError | undefined;
     await forEachSeed(ports, async (address, seed) => {
       try {
         const { node, cluster, returns } = await ports.status(address, ports.callTime);
+        probe.answered.set(seed, (probe.answered.get(seed) ?? new Set<number>()).add(node));
         if (node === ports.node) probe.own.push(seed);
         else if (cluster !== 0) probe.members.push({ seed: address, cluster });
         else if (returns) probe.returning.push(address);
         else if (node < ports.node) probe.preceded.push(seed);
       } catch (error) {
         if (isMismatch(error)) refusal = error;
-        // A host may have other addresses on which its node does not listen.
-        if (address !== seed) return;
-        probe.silent.push(seed);
-        this.logSeedError(seed, messageOf(error));
+        if (address === seed) {
+          probe.silent.push(seed);
+          this.logSeedError(seed, messageOf(error));
+        } else probe.absent.push({ seed, address });
       }
     });
     // A stable order lets repeated log messages be deduplicated.
@@ -320,7 +345,8 @@ class Join {
     const { ports } = this;
     const first = foundingSeed(ports.seeds);
     const isNew = ports.cluster() === 0 && probe.silent.length + probe.returning.length === 0;
-    if (!isNew || !probe.own.includes(first) || probe.preceded.includes(first)) {
+    const isFounder = probe.own.includes(first) && !probe.preceded.includes(first);
+    if (!isNew || !isFounder || missingNodes(ports, probe) !== undefined) {
       this.founderSince = undefined;
       return false;
     }
@@ -398,7 +424,27 @@ class Join {
   }
 }
 
-function waitingFor(ports: JoinPorts, { own, silent, returning }: SeedProbe): string {
+/** Describes the nodes that must still answer before a cluster is founded, if any. */
+function missingNodes(ports: JoinPorts, { own, answered, absent }: SeedProbe): string | undefined {
+  const { bootstrapExpect } = ports;
+  const isShared = (seed: string) => (answered.get(seed)?.size ?? 0) > 1;
+  const mayBeShared = ports.seeds.some(isShared) || own.some((seed) => !isOwnName(ports, seed));
+  const expected = bootstrapExpect ?? (mayBeShared ? SHARED_NAME_EXPECT : 1);
+  const found = new Set([...answered.values()].flatMap((nodes) => [...nodes])).size;
+  if (found < expected) return `only ${found} of ${expected} expected nodes answer at the seeds`;
+  // A single host may have other addresses on which its node does not listen.
+  const down = absent.filter(({ seed }) => isShared(seed)).map(({ address }) => address);
+  if (bootstrapExpect !== undefined || down.length === 0) return undefined;
+  return `the seeds also list ${down.sort().join(", ")}, where no node answers`;
+}
+
+function isOwnName({ address, ownHosts }: JoinPorts, seed: string): boolean {
+  const host = splitAddress(seed).host.toLowerCase();
+  return seed === address || isIP(host) !== 0 || ownHosts.some((own) => own.toLowerCase() === host);
+}
+
+function waitingFor(ports: JoinPorts, probe: SeedProbe): string {
+  const { own, silent, returning } = probe;
   const { seeds } = ports;
   const inviter = ports.inviter();
   if (inviter !== undefined) return `waiting to join the running cluster of ${inviter}`;
@@ -407,6 +453,13 @@ function waitingFor(ports: JoinPorts, { own, silent, returning }: SeedProbe): st
     return `waiting for the seeds ${returning.join(", ")} to rejoin their cluster`;
   }
   if (ports.cluster() !== 0) return "no seed is in this node's cluster: waiting for a node that is";
+  const missing = own.length > 0 ? missingNodes(ports, probe) : undefined;
+  if (missing !== undefined) {
+    return (
+      `not starting a new cluster, because the members of an existing one may be down: ${missing}. ` +
+      "If the cluster is new, set bootstrapExpect (RAFT_KV_BOOTSTRAP_EXPECT) to its number of nodes"
+    );
+  }
   const first = foundingSeed(seeds);
   if (own.length > 0) return `waiting for ${first}, the first of the seeds, to start the cluster`;
   return (

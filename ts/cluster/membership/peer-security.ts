@@ -1,7 +1,7 @@
 /** TLS credentials for peer connections, and warnings about unsafe configurations. */
 
 import { LogDeduplicator } from "../../config/logging/rate-limit.ts";
-import { isLoopback } from "../../config/options/admin-settings.ts";
+import { isLoopback, splitAddress } from "../../config/options/admin-settings.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
 import type { TlsFiles } from "../../replica/addon/engine-types.ts";
 import { certificateExpiryWarning, findCertificateProblem } from "../../replica/addon/pem.ts";
@@ -28,11 +28,11 @@ export async function peerTlsConfig({
 }
 
 /**
- * Warns about an unauthenticated port beyond loopback, an invalid certificate, or an advertised
+ * Warns about an unauthenticated port, an invalid certificate, or an advertised
  * address that peers cannot dial.
  */
 export function peerPortWarnings(
-  settings: Credentials & Pick<NodeSettings, "listen" | "advertise">,
+  settings: Credentials & Pick<NodeSettings, "listen" | "advertise" | "isInOpenCluster">,
 ): readonly string[] {
   return [...authenticationWarnings(settings), ...addressWarnings(settings.advertise)];
 }
@@ -68,13 +68,19 @@ function addressWarnings(advertise: string | undefined): readonly string[] {
 }
 
 function authenticationWarnings(
-  settings: Credentials & Pick<NodeSettings, "listen">,
+  settings: Credentials & Pick<NodeSettings, "listen" | "isInOpenCluster">,
 ): readonly string[] {
   const { listen, secret, tls } = settings;
   if (listen === undefined || secret !== undefined) return [];
   if (tls !== undefined) return certificateWarnings(tls.cert);
-  const host = listen.slice(0, listen.lastIndexOf(":")).replace(/^\[|\]$/g, "");
-  if (isLoopback(host)) return [];
+  if (settings.isInOpenCluster) {
+    return [
+      `every user of this machine can read and modify all data at ${listen}, because this cluster ` +
+        "runs without authentication: stop all nodes, and restart them with the same secret " +
+        "(RAFT_KV_SECRET), or with insecure: false (RAFT_KV_INSECURE=false) to admit only this user",
+    ];
+  }
+  if (isLoopback(splitAddress(listen).host)) return [];
   return [
     `anyone who can reach ${listen} can join this cluster, and read and modify all data: give all ` +
       "nodes the same secret (RAFT_KV_SECRET), or certificates (the option tls)",

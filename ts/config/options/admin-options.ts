@@ -1,4 +1,5 @@
 /** The `admin` option: the admin server's address and authentication. */
+import { randomBytes } from "node:crypto";
 import { isIPv6 } from "node:net";
 import { type Environment, readVariable, unquote } from "../../base/environment.ts";
 import { checkNames, invalidOption, invalidSecret, isRecord } from "../../base/validation.ts";
@@ -17,9 +18,9 @@ export interface AdminOptions {
   /** The host or address to listen on. Default 127.0.0.1. */
   readonly host?: string | undefined;
   /**
-   * The bearer token for full access. Without any token or `tls`, every local process can
-   * read, change and restore all data. A non-loopback address requires one of them. The probes
-   * `/livez` and `/readyz` are always open.
+   * The bearer token for full access. Without any token, `tls` or `secret`, the server must listen
+   * on loopback and generates a token, which the same user's CLI finds and `/metrics` does not
+   * need. The probes `/livez` and `/readyz` are always open.
    */
   readonly token?: string | undefined;
   /**
@@ -53,6 +54,7 @@ export interface DashboardOptions extends AdminOptions {
 const NAMES: readonly (keyof AdminOptions)[] = ["port", "host", "token", "readToken", "tls"];
 /** Long enough to resist guessing. */
 const TOKEN_LENGTH_MIN = 16;
+const GENERATED_TOKEN_BYTES = 24;
 
 /** A server's name in error messages, and its default port. */
 interface ServerKind {
@@ -105,17 +107,23 @@ function resolve(
     tls,
   } as AdminSettings;
   const tokens = tokensOf(option, environment, name);
-  // Non-enumerable, so that tokens are not printed or copied with the settings.
-  for (const [part, value] of Object.entries(tokens))
-    Object.defineProperty(settings, part, { value });
-  const isOpen = [tls, ...Object.values(tokens)].every((value) => value === undefined);
-  if (isOpen && !hasSecret && !isLoopback(settings.host)) {
+  const isOpen = !hasSecret && [tls, ...Object.values(tokens)].every((one) => one === undefined);
+  if (isOpen && !isLoopback(settings.host)) {
     const allowed =
       `given, or ${name}.tls, or the node's secret, where ${name}.host can be reached from other ` +
       "machines";
     throw invalidOption(`${name}.token`, undefined, allowed);
   }
+  const generated = isOpen && { token: generateToken(), isTokenGenerated: true };
+  // Non-enumerable, so that tokens are not printed or copied with the settings.
+  for (const [part, value] of Object.entries({ ...tokens, ...generated }))
+    Object.defineProperty(settings, part, { value });
   return Object.freeze(settings);
+}
+
+/** A random bearer token that can be part of a URL. */
+export function generateToken(): string {
+  return randomBytes(GENERATED_TOKEN_BYTES).toString("base64url");
 }
 
 /** A dashboard without data has no use for a data token. */

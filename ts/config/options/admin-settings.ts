@@ -7,6 +7,8 @@ export interface AdminSettings {
   readonly port: number;
   /** The bearer token for full access. */
   readonly token: string | undefined;
+  /** A generated `token` is saved for the node's user, and `/metrics` does not need it. */
+  readonly isTokenGenerated?: boolean;
   /** The bearer token for read-only access. */
   readonly readToken: string | undefined;
   /** The bearer token for access to keys and values only. */
@@ -19,6 +21,13 @@ export interface AdminSettings {
 export const ADMIN_PORT_DEFAULT = 4480;
 /** The dashboard's default port. A node may run both servers. */
 export const DASHBOARD_PORT_DEFAULT = 4481;
+
+/** Splits a valid `host:port`, and removes the brackets of an IPv6 address. */
+export function splitAddress(address: string): { readonly host: string; readonly port: number } {
+  const colon = address.lastIndexOf(":");
+  const host = address.slice(0, colon).replace(/^\[|\]$/g, "");
+  return { host, port: Number(address.slice(colon + 1)) };
+}
 
 /** Whether the host is reachable only from this machine. */
 export function isLoopback(host: string): boolean {

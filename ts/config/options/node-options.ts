@@ -19,7 +19,7 @@ import {
   secretsFromEnvironment,
 } from "../../replica/addon/secret.ts";
 import { type AdminOptions, resolveAdmin } from "./admin-options.ts";
-import type { AdminSettings } from "./admin-settings.ts";
+import { type AdminSettings, isLoopback, splitAddress } from "./admin-settings.ts";
 import { LOG_LEVELS, type Logger, type LogLevel } from "./logger.ts";
 import { defaultMemory, parseMemory } from "./memory.ts";
 import { resolveTls, type TlsOptions, type TlsSettings } from "./tls.ts";
@@ -47,6 +47,11 @@ export interface NodeOptions {
   /** `host:port` of some nodes of the cluster. `RAFT_KV_SEEDS`, separated by commas */
   readonly seeds?: readonly string[] | undefined;
   /**
+   * How many empty nodes must answer at the seeds before they found a cluster. Default: 3 if a seed
+   * is a DNS name that several nodes may share, otherwise 1. `RAFT_KV_BOOTSTRAP_EXPECT`
+   */
+  readonly bootstrapExpect?: number | undefined;
+  /**
    * A shared, unguessable secret from which nodes derive certificates for mutual TLS. Nodes need
    * only one secret in common, which allows rolling rotation. `RAFT_KV_SECRET`, separated by commas
    */
@@ -61,6 +66,12 @@ export interface NodeOptions {
    * `RAFT_KV_TLS_CERT`, `RAFT_KV_TLS_KEY`
    */
   readonly tls?: TlsOptions<string | Uint8Array> | undefined;
+  /**
+   * Without `secret` or `tls`, `true` gives anyone who can reach `listen` full access. Otherwise
+   * `listen` must be on loopback and admits only this user, unless the node belongs to a cluster
+   * that already runs without authentication. `false` removes that exception. `RAFT_KV_INSECURE`
+   */
+  readonly insecure?: boolean | undefined;
   /** Peers with a different cluster name are rejected. Default "raft-kv". `RAFT_KV_CLUSTER` */
   readonly clusterName?: string | undefined;
   /**
@@ -138,9 +149,13 @@ export interface NodeSettings {
   readonly listen: string | undefined;
   readonly advertise: string | undefined;
   readonly seeds: readonly string[];
+  readonly bootstrapExpect?: number | undefined;
   readonly secret: Secrets | undefined;
   readonly clientSecret?: Secrets | undefined;
   readonly tls: TlsSettings | undefined;
+  readonly insecure?: boolean | undefined;
+  /** Set at activation if the node has no credentials because its cluster has none. */
+  readonly isInOpenCluster?: true;
   readonly clusterName: string;
   /** `RAFT_KV_CLUSTER` verbatim, if normalizing changed it. Peers of earlier releases expect that. */
   readonly literalClusterName?: string;
@@ -190,9 +205,11 @@ const OPTION_NAMES: readonly string[] = [
   "listen",
   "advertise",
   "seeds",
+  "bootstrapExpect",
   "secret",
   "clientSecret",
   "tls",
+  "insecure",
   "clusterName",
   "durability",
   "memory",
@@ -245,16 +262,20 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
       : parseSecrets(given.secret, "secret");
   const settings: NodeSettings = {
     dataDir: source.take("dataDir", "RAFT_KV_DATA_DIR", dataDir) ?? "./raft-kv-data",
-    ...(source.take("shared", "RAFT_KV_SHARED", shared) && { shared: true }),
+    ...(source.take("shared", "RAFT_KV_SHARED", flagOrText) && { shared: true }),
     listen,
     advertise: source.take("advertise", "RAFT_KV_ADVERTISE", (v, name) => address(v, name, 1)),
     seeds: source.take("seeds", "RAFT_KV_SEEDS", parseSeeds) ?? [],
+    bootstrapExpect: source.take("bootstrapExpect", "RAFT_KV_BOOTSTRAP_EXPECT", (value, name) =>
+      count(value, name, 1),
+    ),
     secret,
     clientSecret:
       given.clientSecret === undefined
         ? clientSecretsFromEnvironment(environment)
         : parseSecrets(given.clientSecret, "clientSecret"),
     tls: resolveTls(given.tls, environment),
+    insecure: source.take("insecure", "RAFT_KV_INSECURE", flagOrText),
     clusterName: source.take("clusterName", "RAFT_KV_CLUSTER", clusterName) ?? "raft-kv",
     durability: source.take("durability", "RAFT_KV_DURABILITY", checkDurability) ?? "fsync",
     memory: source.take("memory", "RAFT_KV_MEMORY", parseMemory) ?? defaultMemory(),
@@ -363,10 +384,30 @@ function checkCombinations(settings: NodeSettings): void {
   if (settings.shared && settings.dataDir === ":memory:") {
     throw invalidOption("dataDir", ":memory:", "a directory when shared (RAFT_KV_SHARED) is set");
   }
+  if ((settings.bootstrapExpect ?? 1) > 1 && peers.length === 0) {
+    const allowed = "given together with seeds: without them this node founds a cluster at once";
+    throw invalidOption("bootstrapExpect", settings.bootstrapExpect, allowed);
+  }
   if (listen !== undefined) return;
   const needs = "given together with listen: without it this node has no socket for peers";
   if (advertise !== undefined) throw invalidOption("advertise", advertise, needs);
   if (peers.length > 0) throw invalidOption("seeds", peers, needs);
+}
+
+/**
+ * Checked at activation, because `listen` and the credentials may come from separate calls.
+ * @throws `INVALID_OPTION`
+ */
+export function checkPeerPort({ listen, secret, tls, insecure }: NodeSettings): void {
+  if (listen === undefined || secret || tls || insecure) return;
+  if (isLoopback(splitAddress(listen).host)) return;
+  throw new RaftKVError(
+    "INVALID_OPTION",
+    `anyone who can reach ${listen} could read and modify all data. Give all nodes the same ` +
+      "secret (RAFT_KV_SECRET; `openssl rand -base64 32` generates one) or certificates (tls). To " +
+      "accept the risk, as in the rolling upgrade of a cluster that has neither, set insecure: " +
+      "true (RAFT_KV_INSECURE=true, or raft-kv serve --insecure).",
+  );
 }
 
 function dataDir(value: unknown, name: string): string {
@@ -374,15 +415,16 @@ function dataDir(value: unknown, name: string): string {
   throw invalidOption(name, value, 'the path of a directory, or ":memory:"');
 }
 
-function count(value: unknown, name: string): number {
+function count(value: unknown, name: string, least = 0): number {
   const number = typeof value === "string" && /^\d+$/.test(value) ? Number(value) : value;
-  if (typeof number === "number" && Number.isSafeInteger(number) && number >= 0) return number;
-  throw invalidOption(name, value, "a whole number, 0 or more");
+  if (typeof number === "number" && Number.isSafeInteger(number) && number >= least) return number;
+  throw invalidOption(name, value, `a whole number, ${least} or more`);
 }
 
-function shared(value: unknown, name: string): boolean {
-  if (name !== "shared" && (value === "true" || value === "1")) return true;
-  if (name !== "shared" && (value === "false" || value === "0")) return false;
+function flagOrText(value: unknown, name: string): boolean {
+  const isVariable = name.startsWith("RAFT_KV_");
+  if (isVariable && (value === "true" || value === "1")) return true;
+  if (isVariable && (value === "false" || value === "0")) return false;
   return flag(name, value);
 }
 

@@ -3,11 +3,13 @@ import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { checkOptions } from "../../base/validation.ts";
 import { DEFAULT_CALL, DEFAULT_CALL_MS, inTurn } from "../../calls/call.ts";
+import { loopbackClientSecret } from "../../cluster/membership/loopback-security.ts";
 import { peerTlsConfig } from "../../cluster/membership/peer-security.ts";
 import { RaftKVEventEmitter } from "../../config/logging/events.ts";
 import type { ClientSettings } from "../../config/options/client-options.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
 import { openEngine } from "../../replica/addon/engine.ts";
+import type { Secrets } from "../../replica/addon/secret.ts";
 import { reportCalls } from "../core/call-counts.ts";
 import { Core } from "../core/core.ts";
 import { MetadataFeed } from "../core/metadata-feed.ts";
@@ -40,6 +42,26 @@ export class ClientConnection extends Endpoint {
 
   /** Resolves once a seed has sent the first routes. */
   static async open(settings: ClientSettings): Promise<ClientConnection> {
+    if (settings.secret || settings.tls) return ClientConnection.dial(settings);
+    const deadline = new Deadline(settings.connectTimeout);
+    const dial = (secret: Secrets | undefined) => {
+      const spent = deadline.isOver() ? settings.connectTimeout / 2 : deadline.spent;
+      const connectTimeout = Math.ceil(settings.connectTimeout - spent);
+      return ClientConnection.dial({ ...settings, secret, connectTimeout });
+    };
+    const first = await loopbackClientSecret(settings);
+    try {
+      return await dial(first);
+    } catch (error) {
+      if (!isRejection(error)) throw error;
+      // A member that started after the first look may need the other choice.
+      const second = await loopbackClientSecret(settings);
+      if (second === first) throw withCredentialsHint(error);
+      return dial(second);
+    }
+  }
+
+  private static async dial(settings: ClientSettings): Promise<ClientConnection> {
     // Deriving certificates is slow and runs on another thread, so start it first.
     const credentials = peerTlsConfig(settings);
     credentials.catch(() => undefined);
@@ -115,6 +137,17 @@ export class ClientConnection extends Endpoint {
   protected gatewayIfAny(): Gateway | undefined {
     return this.closing === undefined ? this.opened : this.delays.gateway;
   }
+}
+
+function isRejection(error: unknown): error is RaftKVError {
+  return error instanceof RaftKVError && error.code === "INVALID_OPTION";
+}
+
+function withCredentialsHint(cause: RaftKVError): RaftKVError {
+  const message =
+    `${cause.message}. Pass the members' clientSecret, secret or tls to connect. Members that ` +
+    "have none admit only their own user, whose secret is in ~/.raft-kv/secret";
+  return new RaftKVError(cause.code, message, { cause });
 }
 
 function closedError(): RaftKVError {

@@ -3,6 +3,7 @@ import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
 import { VALUE_TYPE } from "../../admin/http/route.ts";
 import { decodeMessage } from "../../base/codec/value.ts";
+import { findAdminToken } from "../../config/options/generated-credentials.ts";
 import { findCertificateProblem } from "../../replica/addon/pem.ts";
 
 /** The idle timeout of a request. */
@@ -128,8 +129,8 @@ export class Connection {
 
   /** Opens a streaming text response. @throws CallFailed */
   stream(path: string, signal: AbortSignal): Promise<AsyncIterable<string>> {
-    const { host, port, tls } = this.settings;
-    const options = { host, port, path, headers: this.authHeaders(), signal, ...tls };
+    const { port, tls } = this.settings;
+    const options = { ...this.target(), port, path, signal, ...tls };
     return new Promise((resolve, reject) => {
       const ask = tls === undefined ? request : tlsRequest;
       const outgoing = ask(options, (response) => {
@@ -143,9 +144,13 @@ export class Connection {
     });
   }
 
-  private authHeaders(): Record<string, string> {
-    const { token } = this.settings;
-    return token === undefined ? {} : { authorization: `Bearer ${token}` };
+  /** A generated token is read for each request, because it changes when the node restarts. */
+  private target(): { readonly host: string; readonly headers: Record<string, string> } {
+    const { settings } = this;
+    const hasCredentials = settings.token !== undefined || settings.tls !== undefined;
+    const generated = hasCredentials ? undefined : findAdminToken(settings.host, settings.port);
+    const { host, token } = generated ?? settings;
+    return { host, headers: token === undefined ? {} : { authorization: `Bearer ${token}` } };
   }
 
   private send(
@@ -154,11 +159,12 @@ export class Connection {
     timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<{ status: number; type: string | undefined; bytes: Buffer }> {
-    const { host, port, tls } = this.settings;
+    const { port, tls } = this.settings;
+    const { host, headers: authorization } = this.target();
     const headers = {
       "content-type": "application/json",
       "content-length": Buffer.byteLength(body),
-      ...this.authHeaders(),
+      ...authorization,
     };
     const options = {
       host,

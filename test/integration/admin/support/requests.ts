@@ -4,6 +4,7 @@ import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
 import { join } from "node:path";
 import type { TLSSocket } from "node:tls";
+import { findAdminToken } from "../../../../ts/config/options/generated-credentials.ts";
 import type { AdminOptions, RaftKVNode } from "../../../../ts/index.ts";
 import { Connection } from "../../../../ts/tools/cli/connection.ts";
 import { RemoteCluster } from "../../../../ts/tools/cli/remote.ts";
@@ -69,7 +70,17 @@ export async function openWith(admin: AdminOptions): Promise<RaftKVNode> {
   return node;
 }
 
-/** Sends a request with Node's own client, which lets a test state any header. */
+/** The header with a server's generated token, if it has one. */
+export function generatedAuthorization(address: string): { authorization?: string } {
+  const [host = "", port] = address.split(":");
+  const found = findAdminToken(host, Number(port));
+  return found === undefined ? {} : { authorization: `Bearer ${found.token}` };
+}
+
+/**
+ * Sends a request with Node's own client, which lets a test state any header. Like the CLI, it
+ * sends the server's generated token by default.
+ */
 export function sendRequest(
   to: RaftKVNode | string,
   path: string,
@@ -78,7 +89,8 @@ export function sendRequest(
   const { method = "GET", headers = {}, body, tls, seen } = asked;
   const address = typeof to === "string" ? to : (to.fleet.adminAddress as string);
   const [host, port] = address.split(":");
-  const options = { host, port, path, method, headers: { ...headers }, ...tls };
+  const all = { ...generatedAuthorization(address), ...headers };
+  const options = { host, port, path, method, headers: all, ...tls };
   return new Promise((resolve, reject) => {
     const send = (tls === undefined ? request : tlsRequest)(options, (response) => {
       seen?.(response.socket as TLSSocket);

@@ -1,6 +1,7 @@
 /** Reads a dashboard's stream as its page does. */
 import { SseParser } from "../../../../ts/admin/dashboard/page/sse-parser.ts";
 import type { HistoryMessage, View } from "../../../../ts/admin/dashboard/types.ts";
+import { generatedAuthorization } from "../../admin/support/requests.ts";
 
 const LIMIT_MS = 20_000;
 
@@ -10,10 +11,10 @@ export interface StreamResult {
   readonly view: View;
 }
 
-/** Requests the stream. */
+/** Requests the stream, by default with the generated token. */
 export function openStream(address: string, token?: string, signal?: AbortSignal) {
   const headers: Record<string, string> =
-    token === undefined ? {} : { authorization: `Bearer ${token}` };
+    token === undefined ? generatedAuthorization(address) : { authorization: `Bearer ${token}` };
   return fetch(`http://${address}/dashboard/stream`, { headers, ...(signal && { signal }) });
 }
 

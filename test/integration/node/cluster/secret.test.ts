@@ -67,7 +67,7 @@ it("a node with a wrong or missing secret is rejected, and both sides log why", 
   const stranger = new LoggingNode({ listen: third, seeds, secret: SECOND });
   await waitForJoinLog(stranger, differing);
   await member.waitForLog(differing);
-  const open = new LoggingNode({ listen: fourth, seeds });
+  const open = new LoggingNode({ listen: fourth, seeds, insecure: true });
   await waitForJoinLog(open, /^warn: .*speaks TLS, and this node has neither the option secret/);
   await member.waitForLog(/^warn: .*does not speak TLS, and this node has the option secret/);
   await waitForActiveNodes([member.node], 2);
@@ -133,7 +133,7 @@ it("a node whose certificate does not match its address cannot join", async () =
 it("a node with an exposed, unauthenticated port warns at startup and stays healthy", async () => {
   const warning = /anyone who can reach 0\.0\.0\.0:\d+ can join this cluster.*RAFT_KV_SECRET/;
   for (const [options, warns] of [
-    [{}, true],
+    [{ insecure: true }, true],
     [{ secret: FIRST }, false],
   ] as const) {
     const [advertise = ""] = await freeAddresses(1);

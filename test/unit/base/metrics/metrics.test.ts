@@ -5,6 +5,7 @@ import { CallMetrics } from "../../../../ts/base/metrics/call-metrics.ts";
 import { Exposition } from "../../../../ts/base/metrics/exposition.ts";
 import { Histogram } from "../../../../ts/base/metrics/histogram.ts";
 import { takeLoopDelay } from "../../../../ts/base/metrics/loop-delay.ts";
+import { sendRequest } from "../../../integration/admin/support/requests.ts";
 import { expectCode } from "../../../integration/node/support/errors.ts";
 import { counterModule } from "../../../integration/node/support/modules.ts";
 import { newNode, openNode } from "../../../integration/node/support/nodes.ts";
@@ -163,7 +164,7 @@ describe("probes", () => {
     const ready = await probe("/readyz");
     expect(ready?.status).toBe(503);
     expect(await ready?.json()).toEqual({ ready: false, reasons: ["the node is activating"] });
-    expect((await probe("/v1/status"))?.status).toBe(503);
+    expect((await sendRequest(`127.0.0.1:${port}`, "/v1/status")).status).toBe(503);
     await node.close();
     expect(await probe("/livez")).toBeUndefined();
   });

@@ -10,9 +10,12 @@ const tokens = new Map<TokenKind, string>();
 
 /** Moves a token from the URL to the tab's storage. Returns whether there was one. */
 export function takeTokenFromUrl(): boolean {
-  const given = new URLSearchParams(location.hash.slice(1)).get("token");
+  // A page's address may follow, as in `#token=TOKEN#/groups`.
+  const [, parameters, route] = location.hash.split("#");
+  const given = new URLSearchParams(parameters).get("token");
   if (location.hash.startsWith("#/") || given === null || given === "") return false;
-  history.replaceState(null, "", location.pathname + location.search);
+  const fragment = route === undefined ? "" : `#${route}`;
+  history.replaceState(null, "", location.pathname + location.search + fragment);
   storeToken("page", given);
   storeToken("data", "");
   return true;

@@ -1,5 +1,4 @@
 /** `raft-kv dashboard`: serves the page locally and proxies its requests to a node. */
-import { randomBytes } from "node:crypto";
 import { disabledDataRoutes, forbidden } from "../../../admin/dashboard/data-routes.ts";
 import { dashboardRoutes, type RunStream } from "../../../admin/dashboard/routes.ts";
 import { DATA_PATHS } from "../../../admin/dashboard/types.ts";
@@ -8,12 +7,10 @@ import type { AdminRequest, AdminResponse, Route } from "../../../admin/http/rou
 import { AdminServer } from "../../../admin/http/server.ts";
 import type { Json } from "../../../admin/types.ts";
 import { RaftKVError } from "../../../base/errors.ts";
+import { generateToken } from "../../../config/options/admin-options.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
 import { CallFailed, type Connection } from "../connection.ts";
 import { waitForShutdown } from "../signals.ts";
-
-/** Bytes of the link's token. */
-const TOKEN_BYTES = 24;
 
 export const dashboard: CliCommand = {
   name: "dashboard",
@@ -32,7 +29,7 @@ export const dashboard: CliCommand = {
     const port = portOf(options.port);
     // Report connection errors here instead of in the browser.
     await server.read("status");
-    const token = randomBytes(TOKEN_BYTES).toString("base64url");
+    const token = generateToken();
     const settings = { host: "127.0.0.1", port, token, readToken: undefined, tls: undefined };
     const page = await listen(settings, [
       ...dashboardRoutes({ open: (signal) => proxyStream(server, signal) }),

@@ -33,9 +33,9 @@ export const demo: CliCommand = {
       const chart = new ShardChart(screen);
       if (options.dashboard !== true) await play(library, chart);
       else {
-        const { url } = await RaftFleet.dashboard({ port: 0, data: true });
+        const { url, close } = await RaftFleet.dashboard({ port: 0, data: true });
         screen.line(url);
-        await Promise.race([waitForShutdown(), playForever(library, chart)]);
+        await Promise.race([waitForShutdown(), playForever(library, chart)]).finally(close);
       }
     } finally {
       await RaftFleet.deactivate();

@@ -23,7 +23,8 @@ export const serve: CliCommand = {
   details:
     "Hosts the store and all built-in parts, plus the keyspaces that the module file opens. " +
     "Runs until SIGTERM or SIGINT, then hands over leadership and exits.\n\n" +
-    "All RAFT_KV_* variables of a node apply. Set RAFT_KV_SECRET before listening on a network.",
+    "All RAFT_KV_* variables of a node apply. Without RAFT_KV_SECRET or certificates, it " +
+    "listens only on loopback and admits only this user's clients and members.",
   isStandalone: true,
   options: {
     data: { type: "string", help: "DIR: the data directory (./raft-kv-data)" },
@@ -32,6 +33,7 @@ export const serve: CliCommand = {
     seeds: { type: "string", isList: true, help: "A,B: addresses of the members" },
     zone: { type: "string", help: `NAME: this member's failure domain (${ZONE_DEFAULT})` },
     admin: { type: "string", help: "HOST:PORT: serve the admin API, metrics and probes" },
+    insecure: { type: "boolean", help: "without a secret, give anyone who connects full access" },
     module: { type: "string", help: "FILE: opens the application's own keyspaces" },
   },
   async run(invocation) {
@@ -67,7 +69,8 @@ async function start(
   const zone = flags.zone ?? readVariable(process.env, "RAFT_KV_ZONE") ?? ZONE_DEFAULT;
   signal.throwIfAborted();
   await fleet.unreadyDuring(async () => {
-    await fleet.activate(zone, nodeOptions(flags, file?.options ?? {}));
+    const base = { ...file?.options, ...(options.insecure === true && { insecure: true }) };
+    await fleet.activate(zone, nodeOptions(flags, base));
     await kv.init();
     await file?.setUp({ fleet, kv });
   });

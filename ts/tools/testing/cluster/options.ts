@@ -56,6 +56,8 @@ const TEST_DEFAULTS: NodeOptions = {
   shardIneligiblePeriodAfterSplitOrMerge: 50,
   replicaCheckInterval: 1_000,
   durability: "buffered",
+  // Tests should not write a generated secret into the home directory.
+  insecure: true,
   // Failures are intentional here.
   logger: null,
 };

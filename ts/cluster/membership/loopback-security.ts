@@ -1,0 +1,129 @@
+/**
+ * Chooses the credentials of a node or client on loopback that has none configured.
+ *
+ * It uses its user's generated secret. The exception is a cluster that already runs without
+ * authentication, as those of 0.4.0 did by default: a port speaks either TLS or plaintext, so such
+ * a cluster cannot switch while it runs. A node that has joined a cluster with authentication never
+ * falls back, whatever answers at its seeds.
+ */
+import { existsSync, readFileSync, rmSync } from "node:fs";
+import { connect, type Socket } from "node:net";
+import { isLoopback, splitAddress } from "../../config/options/admin-settings.ts";
+import type { ClientSettings } from "../../config/options/client-options.ts";
+import { findUserSecret, userSecret } from "../../config/options/generated-credentials.ts";
+import type { NodeSettings } from "../../config/options/node-options.ts";
+import { replaceFile } from "../../config/options/private-files.ts";
+import type { Secrets } from "../../replica/addon/secret.ts";
+
+/** Holds "new" or nothing. A directory without this file belongs to an unauthenticated cluster. */
+const STAGE_FILE = "peer-security";
+/** Time to wait for a greeting before half-closing, which some proxies turn into a full close. */
+const GREETING_WAIT_MS = 50;
+/** How long a frozen seed can delay the start of an empty node. */
+const NODE_PROBE_MS = 3_000;
+/** How long a frozen seed can delay `connect`. */
+const CLIENT_PROBE_MS = 1_000;
+
+/** Whether a data directory has yet to join its first cluster. */
+type Stage = "new" | "joined";
+type Protocol = "tls" | "plaintext" | "unknown";
+
+/** Completes a node's settings. Idempotent. @throws `INVALID_OPTION` */
+export async function withLoopbackSecurity(settings: NodeSettings): Promise<NodeSettings> {
+  const { listen, secret, tls, insecure, isInOpenCluster } = settings;
+  if (listen === undefined || secret || tls || insecure || isInOpenCluster) return settings;
+  const isOpen = insecure === undefined && (await belongsToOpenCluster(settings));
+  const security = isOpen ? { isInOpenCluster: true as const } : { secret: userSecret() };
+  return Object.freeze({ ...settings, ...security });
+}
+
+async function belongsToOpenCluster({ dataDir, seeds }: NodeSettings): Promise<boolean> {
+  // In this order, because another process of a shared node writes the stage before the data.
+  const stage = hasData(dataDir) ? readStage(dataDir) : "new";
+  if (stage === "new") return (await probeSeeds(seeds, NODE_PROBE_MS)) === "plaintext";
+  return stage === undefined;
+}
+
+/** Records that a directory without a cluster was not left by an unauthenticated one. */
+export function recordNewDirectory({ dataDir }: NodeSettings, isNew = !hasData(dataDir)): void {
+  if (isNew && readStage(dataDir) === undefined) writeStage(dataDir, "new");
+}
+
+/** Records that the node has joined, and whether it must keep its port open after a restart. */
+export function recordJoined({ dataDir, isInOpenCluster }: NodeSettings): void {
+  const stage = isInOpenCluster ? undefined : "joined";
+  if (readStage(dataDir) !== stage) writeStage(dataDir, stage);
+}
+
+function hasData(dataDir: string): boolean {
+  const path = `${dataDir}/format`;
+  // The permission model of Node.js does not apply to the engine, which may use the directory.
+  const isReadable = process.permission?.has("fs.read", path) ?? true;
+  return dataDir !== ":memory:" && isReadable && existsSync(path);
+}
+
+function readStage(dataDir: string): Stage | undefined {
+  try {
+    return readFileSync(`${dataDir}/${STAGE_FILE}`, "utf8") === "new" ? "new" : "joined";
+  } catch (error) {
+    // An unreadable file must not open the port.
+    return (error as NodeJS.ErrnoException).code === "ENOENT" ? undefined : "joined";
+  }
+}
+
+function writeStage(dataDir: string, stage: Stage | undefined): void {
+  if (dataDir === ":memory:") return;
+  const path = `${dataDir}/${STAGE_FILE}`;
+  try {
+    if (stage === undefined) rmSync(path);
+    // An empty file needs no free block.
+    else replaceFile(path, stage === "new" ? stage : "");
+  } catch {
+    // The engine reports a failing disk, and the next start writes the file.
+  }
+}
+
+/** The secret for a client without credentials, or `undefined` to connect without one. */
+export async function loopbackClientSecret({
+  seeds,
+  connectTimeout,
+}: ClientSettings): Promise<Secrets | undefined> {
+  const secret = seeds.some(isLoopbackAddress) ? findUserSecret() : undefined;
+  if (secret === undefined) return undefined;
+  const protocol = await probeSeeds(seeds, Math.min(CLIENT_PROBE_MS, connectTimeout / 2));
+  return protocol === "plaintext" ? undefined : secret;
+}
+
+function isLoopbackAddress(address: string): boolean {
+  return isLoopback(splitAddress(address).host);
+}
+
+/** One seed with TLS decides, because any user can listen on the port of a stopped seed. */
+async function probeSeeds(seeds: readonly string[], timeoutMs: number): Promise<Protocol> {
+  const sockets = seeds.filter(isLoopbackAddress).map((seed) => connect(splitAddress(seed)));
+  const probes = sockets.map(async (socket) => {
+    const protocol = await probe(socket, timeoutMs);
+    if (protocol === "tls") for (const other of sockets) other.destroy();
+    return protocol;
+  });
+  const found = await Promise.all(probes);
+  return (["tls", "plaintext"] as const).find((one) => found.includes(one)) ?? "unknown";
+}
+
+/**
+ * A plaintext port sends its HTTP/2 settings unasked, whereas a TLS port waits for the client.
+ * Sending nothing keeps both from logging a failed handshake.
+ */
+function probe(socket: Socket, timeoutMs: number): Promise<Protocol> {
+  return new Promise<Protocol>((resolve) => {
+    socket.setTimeout(GREETING_WAIT_MS);
+    socket.on("timeout", () => {
+      if (socket.writableEnded) resolve("unknown");
+      else socket.end().setTimeout(timeoutMs);
+    });
+    socket.on("data", () => resolve("plaintext"));
+    socket.on("end", () => resolve(socket.writableEnded ? "tls" : "unknown"));
+    socket.on("error", () => resolve("unknown"));
+    socket.on("close", () => resolve("unknown"));
+  }).finally(() => socket.destroy());
+}
