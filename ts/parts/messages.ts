@@ -40,6 +40,17 @@ const CLOSED: ReadonlySet<string> = new Set(["CLOSED", "NOT_ACTIVE"]);
 const LOCAL_PREFIX: string = randomUUID();
 let nextNumber = 0;
 
+/** The `Messages` of one node or client on one keyspace. */
+class Peers {
+  /** Starts the names of their senders. */
+  readonly prefix: string = LOCAL_PREFIX + randomUUID().slice(-12);
+  /** Those that have listeners. */
+  readonly listening: Set<Messages> = new Set();
+}
+
+/** By `kv` and keyspace name. */
+const allPeers = new WeakMap<object, Map<string, Peers>>();
+
 export const messagesModule: ValuePerKey<
   readonly Message[],
   string,
@@ -65,11 +76,13 @@ export const messagesModule: ValuePerKey<
  * sender. A stalled or partitioned process may miss some.
  *
  * Each sender writes its latest batch to its own key, and subscribers watch the keyspace. A sender
- * has one command in flight at a time, so each batch appears as a separate change.
+ * has one command in flight at a time, so each batch appears as a separate change. A sender hands
+ * its committed batches to its own node's listeners directly, because their watch may be restarting.
  */
 export class Messages {
   private readonly keyspace: MessagesKeyspace;
-  private readonly sender = LOCAL_PREFIX + randomUUID().slice(-12);
+  private readonly peers: Peers;
+  private readonly sender: string;
   /** By topic, each listener with the number of the first local message that it gets. */
   private readonly listeners = new Map<string, Map<Listener, number>>();
   private readonly onGap: () => void;
@@ -85,8 +98,14 @@ export class Messages {
   private resume: (() => void) | undefined;
 
   /** @internal Created by `openMessages`. */
-  constructor(keyspace: MessagesKeyspace, onGap: () => void = () => undefined) {
+  constructor(
+    keyspace: MessagesKeyspace,
+    onGap: () => void = () => undefined,
+    peers: Peers = new Peers(),
+  ) {
     this.keyspace = keyspace;
+    this.peers = peers;
+    this.sender = peers.prefix + randomUUID().slice(-12);
     this.onGap = onGap;
   }
 
@@ -100,10 +119,12 @@ export class Messages {
   listen(topic: string, listener: Listener, { skipsEarlier = false } = {}): () => void {
     const listeners = this.listeners.get(topic) ?? new Map<Listener, number>();
     this.listeners.set(topic, listeners.set(listener, skipsEarlier ? nextNumber : 0));
+    this.peers.listening.add(this);
     this.resume?.();
     this.resume = undefined;
     return () => {
       if (listeners.delete(listener) && listeners.size === 0) this.listeners.delete(topic);
+      if (this.listeners.size === 0) this.peers.listening.delete(this);
     };
   }
 
@@ -127,6 +148,7 @@ export class Messages {
   /** Ends the watch, and waits for the messages published so far. */
   close(): Promise<void> {
     this.listeners.clear();
+    this.peers.listening.delete(this);
     this.closed.abort();
     return this.sent();
   }
@@ -169,6 +191,8 @@ export class Messages {
       const messages = batch.map(({ message }) => message);
       const error = await this.keyspace.command(this.sender, messages).catch((it: unknown) => it);
       for (const { settle } of batch) settle(error ?? undefined);
+      if (error !== null) continue;
+      for (const peer of [...this.peers.listening]) await peer.deliver(this.sender, messages);
     }
   }
 
@@ -204,7 +228,8 @@ export class Messages {
           if (hasGap) this.onGap();
           [hasBegun, hasGap] = [true, false];
           begun();
-          if (!isPresent) await this.deliver(key, after ?? []);
+          if (!isPresent && !key.startsWith(this.peers.prefix))
+            await this.deliver(key, after ?? []);
         }
       } catch (error) {
         if (!hasBegun) return failed(error);
@@ -214,14 +239,14 @@ export class Messages {
         const token = changes?.token ?? "";
         from = isClosed(error) && this.listeners.size > 0 && token !== from ? token : "";
         // The watch fell behind, or the node is closed and may be reactivated.
-        await this.waitBeforeRetry();
+        await this.waitBeforeRetry(isClosed(error));
       }
     }
   }
 
-  /** Waits before a retry. Without listeners it sets no timer, which would retain a closed node. */
-  private waitBeforeRetry(): Promise<void> {
-    if (this.listeners.size > 0) return sleep(RETRY_MS, undefined, { ref: false });
+  /** Waits before a retry. A timer would retain a closed node, so that needs a listener. */
+  private waitBeforeRetry(isNodeClosed: boolean): Promise<void> {
+    if (this.listeners.size > 0 || !isNodeClosed) return sleep(RETRY_MS, undefined, { ref: false });
     return new Promise((resolve) => {
       this.resume = resolve;
     });
@@ -250,10 +275,13 @@ export async function openMessages(
 ): Promise<Messages> {
   // Messages need not survive a power failure.
   const unflushed = { durability: "buffered" } as const;
-  const keyspace = await withKv(options, (kv) =>
-    kv.openKeyspace(name, messagesModule, null, options.policy, unflushed),
-  );
-  const messages = new Messages(keyspace, onGap);
+  const messages = await withKv(options, async (kv) => {
+    const keyspace = await kv.openKeyspace(name, messagesModule, null, options.policy, unflushed);
+    const byName = allPeers.get(kv) ?? new Map<string, Peers>();
+    const peers = byName.get(name) ?? new Peers();
+    allPeers.set(kv, byName.set(name, peers));
+    return new Messages(keyspace, onGap, peers);
+  });
   await messages.open();
   return messages;
 }

@@ -107,6 +107,24 @@ it("rejects a message that cannot be sent, and reports the gap once it receives 
   expect([messages, onGap.mock.calls.length]).toEqual([[2], 1]);
 });
 
+it("delivers what this process publishes as soon as its node is active again", async () => {
+  await using node = createNode({ dataDir: ":memory:" });
+  const start = async () => {
+    await node.fleet.activate("zone");
+    await node.kv.init();
+    return openChannels("events", { kv: node.kv });
+  };
+  await using idle = await start();
+  await using subscribed = await openChannels("events", { kv: node.kv });
+  const inboxes = [received(subscribed, "news")];
+  await node.close();
+  await using other = await start();
+  inboxes.push(received(idle, "news"));
+  for (const at of range(0, 6)) await (at % 2 === 0 ? idle : other).publish("news", at);
+  await eventually("the last message", () => inboxes.every((inbox) => inbox.includes(5)));
+  expect(inboxes).toEqual([range(0, 6), range(0, 6)]);
+});
+
 it("lets the event loop turn while slow listeners work through a batch", async () => {
   await using channels = await openChannels<number>("events", { kv: (await openNode()).kv });
   const seen: number[] = [];
