@@ -1,5 +1,6 @@
 /** What a node and a client have in common. */
 import { asError, type CallTarget, refuse } from "../calls/call.ts";
+import { CallOrder } from "../calls/transactions/call-order.ts";
 import type { RaftKVEventEmitter } from "../config/logging/events.ts";
 import type { NodeSettings } from "../config/options/node-options.ts";
 import { CloseDelays } from "./close-delays.ts";
@@ -13,6 +14,8 @@ export abstract class Endpoint {
   abstract readonly settings: NodeSettings;
   /** The work that `close` waits for. */
   readonly delays = new CloseDelays();
+  /** The unfinished `atomic` operations, and the writes that wait for them. */
+  readonly order = new CallOrder();
 
   /** Whatever serves the application's calls at present. */
   protected abstract gatewayIfAny(): Gateway | undefined;

@@ -68,7 +68,7 @@ it("atomic operations on a hot key share attempts, and each gets its own result"
       .commit({ ...PATIENT, ...(at % 2 === 0 && { id: `booking ${at}` }) });
   const results = await Promise.all(times(200, book));
   expect(results.map(([seat]) => seat)).toEqual(times(200, (at) => at + 1));
-  expect(results.map(([, sold]) => sold).sort((a, b) => a - b)).toEqual(times(200, (at) => at + 1));
+  expect(results.map(([, sold]) => sold)).toEqual(times(200, (at) => at + 1));
   expect(results.every(([, sold, seen]) => sold === seen)).toBe(true);
   expect(sent("decide")).toBeLessThan(20);
   const repeats = await Promise.all(times(20, (at) => book(2 * (at >> 1))));
@@ -107,9 +107,13 @@ it.each<TransactionReply>([{ type: "elsewhere", leader: 0 }, retryFor("moved")])
       return refusal;
     });
     const sent = record(node);
-    const sale = () => kv.atomic().command(bank, "sold", { add: 1 });
-    const withFee = times(100, () => sale().command(vault, "fees", { add: 1 }).commit(PATIENT));
-    await Promise.all(times(100, () => sale().commit(PATIENT)));
+    const sell = (hasFee: boolean) =>
+      kv.transaction((tx) => {
+        tx.defer(bank, "sold", { add: 1 });
+        if (hasFee) tx.defer(vault, "fees", { add: 1 });
+      }, PATIENT);
+    const withFee = times(100, () => sell(true));
+    await Promise.all(times(100, () => sell(false)));
     await eventually("repeated refusals", () => refusals > 8 || undefined);
     isDown = false;
     await Promise.all(withFee);
@@ -118,6 +122,29 @@ it.each<TransactionReply>([{ type: "elsewhere", leader: 0 }, retryFor("moved")])
     expect(sent("decide")).toBeLessThan(40);
   },
 );
+
+it("atomic operations that lose a shard keep their order, and still share attempts", async () => {
+  const { node, kv, bank, vault } = await startBank(1);
+  let [isDown, refusals] = [true, 0];
+  intercept(node, async (request, send) => {
+    const isForVault = "keys" in request && request.keys.some(([key]) => key === "fees");
+    if (!isDown || !isForVault) return send(request);
+    refusals++;
+    return retryFor("moved");
+  });
+  const sent = record(node);
+  const sales = times(200, (at) => {
+    const sale = kv.atomic().command(bank, "sold", { add: 1 });
+    if (at >= 50 && at % 2 === 0) sale.command(vault, "fees", { add: 1 });
+    return sale.commit(PATIENT);
+  });
+  await Promise.all(sales.slice(0, 50));
+  await eventually("repeated refusals", () => refusals > 8 || undefined);
+  expect(await bank.query("sold", "balance")).toBe(50);
+  isDown = false;
+  expect((await Promise.all(sales)).map(([sold]) => sold)).toEqual(times(200, (at) => at + 1));
+  expect(sent("decide")).toBeLessThan(40);
+});
 
 it("a failing operation leaves no trace in its batch, and the others still share", async () => {
   const { node, kv, bank } = await startBank(1);
@@ -431,10 +458,15 @@ it("a store's transaction defers writes", async () => {
 it("a batch that is stuck does not hold up later transactions on its other keys", async () => {
   const { node, kv, bank } = await startBank(1);
   const prepare = stall(node, "prepare");
-  const stuck = kv.atomic().command(bank, "a", { add: 1 }).command("vault", "b", { add: 1 });
-  const committed = stuck.commit(PATIENT);
+  const committed = kv.transaction((tx) => {
+    tx.defer(bank, "a", { add: 1 });
+    tx.defer("vault", "b", { add: 1 });
+  }, PATIENT);
   await prepare.reached;
   expect(await kv.atomic().command("vault", "b", { add: 1 }).commit(PATIENT)).toEqual([1]);
   prepare.resume();
-  expect(await committed).toEqual([1, 2]);
+  await committed;
+  expect([await bank.query("a", "balance"), await kv.query("vault", "b", "balance")]).toEqual([
+    1, 2,
+  ]);
 });

@@ -9,6 +9,7 @@ import { resultValue } from "../../replica/host/replica.ts";
 import type { Refusal, Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import type { Operation } from "../../shard/protocol/transaction-messages.ts";
+import type { CallOrder, Ticket } from "./call-order.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { TransactionRecord } from "./ids.ts";
 import { type Commit, Plan, type PlannedKey, type PlannedKeyspace, planKey } from "./plan.ts";
@@ -30,6 +31,7 @@ export interface TransactionSettings {
 
 /** A transaction's access to its node. */
 export interface TransactionPorts {
+  readonly endpoint: { readonly order: CallOrder };
   /** The current coordinator, which changes when a node leaves its cluster. */
   coordinator(): Coordinator;
   /** Enables transactions, or returns `undefined` if they are enabled. */
@@ -51,6 +53,8 @@ abstract class TransactionRun {
   protected readonly ports: TransactionPorts;
   protected readonly limit: TimeLimit;
   private readonly settings: TransactionSettings;
+  /** Its place in the call order, which it leaves as soon as its outcome is known. */
+  protected ticket: Ticket | undefined;
   protected idKey: PlannedKey | undefined;
   /** Whether a commit has met other transactions of this node. */
   protected hasShared = false;
@@ -80,6 +84,7 @@ abstract class TransactionRun {
       if (settings.isFailedCheck?.(error)) metrics.failedChecks++;
       throw error;
     } finally {
+      this.ticket?.leave();
       metrics.durations.observe(performance.now() - start);
       // A transaction that needs no log entry would let a loop of them starve the event loop.
       await scheduler.yieldIfDue();
@@ -95,9 +100,12 @@ abstract class TransactionRun {
    * Repeats a commit until it succeeds, or returns `false` if a read is outdated. Contention costs a
    * bounded number of attempts, since later ones are alone and have reserved their keys.
    */
-  protected async commit(commit: Commit, isDoomed?: () => boolean): Promise<boolean> {
+  protected async commit(
+    commit: Commit,
+    contender: Contender,
+    isDoomed?: () => boolean,
+  ): Promise<boolean> {
     const hasReads = commit.keys.some(({ read }) => read !== undefined);
-    const contender = new Contender(this.limit);
     for (;;) {
       if (isDoomed?.()) return false;
       const coordinator = this.ports.coordinator();
@@ -149,8 +157,10 @@ export class AtomicRun extends TransactionRun {
     ports: TransactionPorts,
     settings: TransactionSettings,
     calls: readonly TransactionCall[],
+    ticket: Ticket | undefined,
   ) {
     super(ports, settings);
+    this.ticket = ticket;
     this.calls = calls;
   }
 
@@ -166,9 +176,12 @@ export class AtomicRun extends TransactionRun {
     const results = () => slots.map(([key, at]) => resultOf(key.results[at] as PackedAnswer));
     const commit = this.withId(plan.keys, results);
     if (commit.keys.length === 0) return [];
+    const contender = new Contender(limit, this.ticket);
+    // By then, the commands that were held before it have been sent.
+    if (!contender.isNext) await contender.untilNext();
     await ports.coordinator().afterCommands(plan.keys, limit);
     try {
-      await this.commit(commit);
+      await this.commit(commit, contender);
       return results();
     } catch (error) {
       const step = slots.findIndex(([key, at]) => key.thrownBy === at);
@@ -197,13 +210,22 @@ export class CallbackRun {
   private readonly limit: TimeLimit;
   /** The keys of earlier runs. */
   private readonly known: Plan;
+  /** `CallOrder.next` when the transaction was called. */
+  private readonly calledAt: number;
   /** The last call on each key. Calls on one key run in call order, even if not awaited. */
   private readonly tails = new Map<PlannedKey, Promise<unknown>>();
   private readonly unsettled = new Set<Promise<unknown>>();
   private readonly deferred: (TransactionCall | Promise<TransactionCall>)[] = [];
   private hasReturned = false;
 
-  constructor(ports: TransactionPorts, limit: TimeLimit, known: Plan, seat: Seat | undefined) {
+  constructor(
+    ports: TransactionPorts,
+    limit: TimeLimit,
+    known: Plan,
+    seat: Seat | undefined,
+    calledAt: number,
+  ) {
+    this.calledAt = calledAt;
     this.ports = ports;
     this.limit = limit;
     this.known = known;
@@ -290,18 +312,24 @@ export class CallbackRun {
     return result;
   }
 
-  /** Runs work after the key's earlier calls, and the first after the node's earlier commands. */
+  /** Runs work after the key's earlier calls, and the first after the node's earlier writes. */
   private inOrder(key: PlannedKey, work: () => unknown): Promise<unknown> {
     // An earlier run has waited for them. Those sent since may be queued behind the reservation.
     const hasWaited = this.seat !== undefined && this.known.find(key) !== undefined;
-    const previous =
-      this.tails.get(key) ??
-      (hasWaited ? undefined : this.ports.coordinator().afterCommands([key], this.limit));
+    const previous = this.tails.get(key) ?? (hasWaited ? undefined : this.afterWrites(key));
     const result = Promise.resolve(previous).then(work);
     const settled = () => void this.unsettled.delete(result);
     this.unsettled.add(result);
     this.tails.set(key, result.then(settled, settled));
     return result;
+  }
+
+  private afterWrites(key: PlannedKey): Promise<unknown> | undefined {
+    const { ports, limit } = this;
+    const afterCommands = () => ports.coordinator().afterCommands([key], limit);
+    const named = { keyspace: key.keyspace.name, key: key.key };
+    const held = ports.endpoint.order.afterKey(named, this.calledAt);
+    return held === undefined ? afterCommands() : limit.wait(held).then(afterCommands);
   }
 
   private async dryRun(key: PlannedKey, operations: readonly Operation[]): Promise<PackedAnswer> {
@@ -321,6 +349,7 @@ export class CallbackRun {
 export class InteractiveRun extends TransactionRun {
   private readonly callback: (run: CallbackRun) => unknown;
   private readonly contender = new Contender(this.limit);
+  private readonly calledAt = this.ports.endpoint.order.next;
   private known = new Plan();
   private losses = 0;
   private takesTurns = false;
@@ -345,7 +374,7 @@ export class InteractiveRun extends TransactionRun {
       const earlier = this.idKey && (await this.findEarlier());
       if (earlier !== undefined) return earlier.result;
       const seat = this.takesTurns ? await this.takeTurn() : undefined;
-      const run = new CallbackRun(this.ports, this.limit, this.known, seat);
+      const run = new CallbackRun(this.ports, this.limit, this.known, seat, this.calledAt);
       const outcome = await this.limit.wait(this.settle(run)).catch((error: unknown) => {
         seat?.leave();
         run.end().catch(() => undefined);
@@ -445,7 +474,7 @@ export class InteractiveRun extends TransactionRun {
     if (isReadOnly && isSingle) return true;
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
     if (!isReadOnly || keys.some(({ read }) => !read?.exists))
-      return this.commit(commit, () => this.wouldFollowTurn(keys));
+      return this.commit(commit, new Contender(this.limit), () => this.wouldFollowTurn(keys));
     for (;;) {
       const coordinator = this.ports.coordinator();
       const failure = await coordinator.validate(keys, this.limit);

@@ -1,6 +1,7 @@
 /** Commits several transactions of one node in a single attempt. */
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
+import type { Ticket } from "./call-order.ts";
 import { type Batched, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
 import { type Commit, Plan, type PlannedKey } from "./plan.ts";
@@ -20,6 +21,8 @@ export interface Committer {
 /** A transaction's record of failed attempts, which decides how it makes the next. */
 export class Contender {
   readonly limit: TimeLimit;
+  /** Its place in the call order, if it is an `atomic` operation. */
+  readonly ticket: Ticket | undefined;
   /** Whether it reserves its keys first. */
   hasFailed = false;
   /** Whether it has met other transactions of its node on a key. */
@@ -31,8 +34,32 @@ export class Contender {
   private readonly needs = new Map<number, boolean>();
   private setbacks = 0;
 
-  constructor(limit: TimeLimit) {
+  constructor(limit: TimeLimit, ticket?: Ticket) {
     this.limit = limit;
+    this.ticket = ticket;
+  }
+
+  /** Whether the earlier calls on its keys have finished, or can precede it in a shared attempt. */
+  get isNext(): boolean {
+    const { ticket } = this;
+    return ticket === undefined || (this.isAlone ? ticket.isFirst : ticket.mayShare);
+  }
+
+  /** Resolves once `isNext` has held. */
+  untilNext(): Promise<void> | undefined {
+    if (this.isNext) return undefined;
+    return this.limit.wait((this.ticket as Ticket).until(() => this.isNext));
+  }
+
+  /** Lets its successors share its next attempt. It needs every group that its predecessors need. */
+  inviteSuccessors(): void {
+    const { ticket, needs } = this;
+    if (ticket === undefined) return;
+    for (const { offer = [] } of ticket.predecessors)
+      for (const [group, isNeeded] of offer)
+        needs.set(group, isNeeded || needs.get(group) === true);
+    if (needs.size > 0) this.nameCohort();
+    ticket.makeOffer(needs);
   }
 
   /** Whether it no longer shares attempts, so that others' failures cannot starve it. */
@@ -51,6 +78,10 @@ export class Contender {
    */
   joinCohort(failed: ReadonlySet<number>, needed: readonly (number | undefined)[]): void {
     for (const group of failed) this.needs.set(group, needed.includes(group));
+    this.nameCohort();
+  }
+
+  private nameCohort(): void {
     this.cohort = [...this.needs].sort(([a], [b]) => a - b).join();
   }
 }
@@ -62,6 +93,8 @@ export class Share implements Batched {
   /** As `Coordinator.attempt`, within the transaction's own time limit. */
   readonly outcome: Promise<AttemptFailure | null>;
   isWithdrawn = false;
+  /** Whether it was left out of its batch, because a predecessor was not in it. */
+  isEarly = false;
   /** Whether the decision may have been sent. */
   mayCommit = false;
   settle: (failure: AttemptFailure | null) => void = () => undefined;
@@ -104,6 +137,7 @@ export class SharedCommit implements Commit {
   readonly shares: Share[] = [];
   private readonly plan = new Plan();
   private readonly parts = new Map<PlannedKey, Part[]>();
+  private readonly tickets = new Set<Ticket>();
 
   get keys(): readonly PlannedKey[] {
     return this.plan.keys;
@@ -120,6 +154,11 @@ export class SharedCommit implements Commit {
 
   /** Appends a transaction, or reports it as outdated if it did not read what the others leave. */
   add(share: Share): void {
+    if (!this.keepsCallOrder(share)) {
+      share.isEarly = true;
+      share.settle("locked");
+      return;
+    }
     if (!share.keys.every((key) => key.canFollow(this.find(key)))) {
       share.contender.setBack();
       share.settle("outdated");
@@ -134,6 +173,15 @@ export class SharedCommit implements Commit {
       merged.read = key.read ?? merged.read;
       append(merged, parts.at(-1) as Part);
     }
+  }
+
+  /** A share that would overtake a predecessor waits until that finishes or makes a new offer. */
+  private keepsCallOrder({ contender: { ticket } }: Share): boolean {
+    if (ticket === undefined) return true;
+    const absent = ticket.predecessors.filter((it) => !this.tickets.has(it));
+    for (const predecessor of absent) predecessor.offer = undefined;
+    if (absent.length === 0) this.tickets.add(ticket);
+    return absent.length === 0;
   }
 
   /** Drops the shares whose callers have left. Those that built on them become outdated. */
@@ -243,16 +291,30 @@ export class CommitBatches {
     this.committer = committer;
   }
 
-  /** As `Coordinator.attempt`, but the attempt may be shared. */
-  attempt(commit: Commit, contender: Contender): Promise<AttemptFailure | null> {
+  /**
+   * As `Coordinator.attempt`, but the attempt may be shared, and keeps the call order. Each repetition
+   * follows progress of a predecessor, and the first in that order is never early.
+   */
+  async attempt(commit: Commit, contender: Contender): Promise<AttemptFailure | null> {
     const { batcher } = this;
-    contender.limit.check();
-    if (contender.isAlone) return this.attemptAlone(commit, contender);
-    if (!batcher.isBusy(commit.keys, contender.cohort))
-      return batcher.occupy(commit.keys, contender, this.attemptAlone(commit, contender));
-    const share = new Share(commit, contender);
-    batcher.add(share);
-    return share.outcome;
+    const { ticket } = contender;
+    for (;;) {
+      if (!contender.isNext) await contender.untilNext();
+      contender.limit.check();
+      if (contender.isAlone) return this.attemptAlone(commit, contender);
+      const hasNeighbours = ticket !== undefined && !(ticket.isFirst && ticket.isLast);
+      try {
+        contender.inviteSuccessors();
+        if (!hasNeighbours && !batcher.isBusy(commit.keys, contender.cohort))
+          return await batcher.occupy(commit.keys, contender, this.attemptAlone(commit, contender));
+        const share = new Share(commit, contender);
+        batcher.add(share);
+        const failure = await share.outcome;
+        if (!share.isEarly) return failure;
+      } finally {
+        if (ticket !== undefined) ticket.offer = undefined;
+      }
+    }
   }
 
   private async attemptAlone(commit: Commit, contender: Contender): Promise<AttemptFailure | null> {

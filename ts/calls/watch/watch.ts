@@ -13,15 +13,16 @@ import {
 } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { forgetAborted, onceAborted } from "../../base/flow/abort-signals.ts";
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { FEED_BATCH_BYTES, FEED_UNAVAILABLE_MS } from "../../base/limits.ts";
+import { FEED_BATCH_BYTES, FEED_UNAVAILABLE_MS, HASH_END } from "../../base/limits.ts";
 import { decodeStoredValue, valueBytes } from "../../shard/module/alarms.ts";
 import type { KeyBounds } from "../../shard/protocol/requests.ts";
 import type { ChangedKey, FeedBatch, FeedPage, MovedKeys } from "./items.ts";
 import { type KeyPrefix, prefixOf } from "./prefixes.ts";
 import { ReadAhead } from "./read-ahead.ts";
-import { Cursor, historyGone, READ_RETRY_MS, type Subscriber, shardUnavailable } from "./tail.ts";
+import { backOff, findStart, type HeldRange } from "./start.ts";
+import { Cursor, historyGone, type Subscriber, shardUnavailable } from "./tail.ts";
 import type { Tails } from "./tails.ts";
 import { encodeToken, type ResumePoint, type ScannedRange } from "./token.ts";
 
@@ -54,6 +55,8 @@ export interface FeedPorts {
   hashOf(key: Uint8Array): number;
   /** Returns a promise if the keyspace may be too new for this process to know. */
   lookUp?(): Promise<unknown> | undefined;
+  /** Makes this process's later writes wait, on the shards of these hashes or else on all. */
+  holdWrites?(hashes: ReadonlySet<number> | null): readonly HeldRange[];
   /** Reports that the known groups may be out of date. */
   missed?(): void;
 }
@@ -114,9 +117,6 @@ interface PendingBatch {
   readonly batch: FeedBatch;
 }
 
-const HASHES: number = 2 ** 27;
-/** Longest retry delay of a starting watch whose shards are unavailable. */
-const READ_RETRY_MS_MAX = 500;
 /** Up to this many keys are looked up individually. More are found by a full scan. */
 const KEY_LOOKUPS_MAX = 100;
 
@@ -141,6 +141,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private wake: () => void = () => undefined;
   /** Set while subscribed to the node's tails. */
   private subscriber: Subscriber | undefined;
+  /** The positions at the time of the call, unless it resumes or scans first. */
+  private readonly start: Promise<readonly Cursor[]> | undefined;
   private isRead = false;
   private wanted: ReadonlySet<number> | undefined;
   private readonly readAhead = new ReadAhead<Change<K, Value>>({
@@ -158,12 +160,16 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     this.number = from?.number ?? null;
     this.cluster = from?.cluster ?? null;
     this.handed = new Set(from?.handed);
-    this.presentFrom = from?.presentFrom ?? (present ? 0 : HASHES);
+    this.presentFrom = from?.presentFrom ?? (present ? 0 : HASH_END);
     this.pages = [...(from?.pages ?? [])];
     for (const { group, after, given, rewinds } of from?.positions ?? []) {
       this.cursors.set(group, new Cursor(group, after, given, rewinds));
     }
     for (const { group, index } of this.pages) this.cursors.get(group)?.recordScan(index);
+    if (from !== null || present) return;
+    this.start = this.begin(true);
+    // The iteration reports it.
+    this.start.catch(() => undefined);
   }
 
   /**
@@ -192,7 +198,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   }
 
   /**
-   * Starts the watch. Leaving the loop ends it.
+   * Reads the watch. Leaving the loop ends it.
    *
    * @returns An iterator over the changes.
    * @throws `HISTORY_GONE`, `ABORTED` or `NO_LEADER` during iteration.
@@ -227,11 +233,10 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     if (signal?.aborted === true) abort();
     if (signal !== undefined) onceAborted(signal, abort);
     try {
-      const lookup = this.ports.lookUp?.();
-      if (lookup !== undefined) await lookup;
-      await (from === null ? this.begin() : this.findKeyspace());
+      if (from !== null) await this.findKeyspace();
+      else for (const it of await (this.start ?? this.begin(false))) this.cursors.set(it.group, it);
       yield* this.currentRecords(isLeft);
-      if (this.presentFrom < HASHES) return;
+      if (this.presentFrom < HASH_END) return;
       if (this.failure === undefined) this.subscribe();
       for (;;) {
         if (this.failure !== undefined) throw this.failure;
@@ -306,6 +311,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
 
   /** Waits for the keyspace, since a token may come from a node with a newer directory. */
   private async findKeyspace(): Promise<void> {
+    await this.ports.lookUp?.();
     for (const deadline = new Deadline(FEED_UNAVAILABLE_MS); this.groups().length === 0; ) {
       if (this.failure !== undefined) throw this.failure;
       if (deadline.isOver()) throw historyGone();
@@ -314,33 +320,23 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     }
   }
 
-  /** Finds a start index in each shard such that their ranges cover every hash exactly once. */
-  private async begin(): Promise<void> {
-    for (const deadline = new Deadline(FEED_UNAVAILABLE_MS); ; ) {
-      if (this.failure !== undefined) throw this.failure;
-      const groups = [...this.groups()];
-      const rewinds = new Map(groups.map((group) => [group, this.ports.tails.rewinds(group)]));
-      const heads = await Promise.all(groups.map((group) => this.ports.head(group)));
-      const parts = heads.flatMap((head, at) => {
-        if (head === null || head.start === head.end) return [];
-        return [{ start: head.start, end: head.end, next: head.next, group: groups[at] as number }];
-      });
-      parts.sort((a, b) => a.start - b.start);
-      const isWhole = parts.every(({ start }, at) => start === (parts[at - 1]?.end ?? 0));
-      if (isWhole && parts.at(-1)?.end === HASHES) {
-        for (const { group, next } of parts) {
-          this.cursors.set(group, new Cursor(group, next, 0, rewinds.get(group) ?? 0));
-        }
-        return;
-      }
-      if (deadline.isOver()) {
-        throw new RaftKVError(
-          "NO_LEADER",
-          "some shards of the keyspace cannot be read; try again later",
-        );
-      }
-      this.ports.missed?.();
-      await backOff(deadline.spent);
+  /** Finds the start positions. Later writes of this process wait for that if `holdsWrites`. */
+  private async begin(holdsWrites: boolean): Promise<readonly Cursor[]> {
+    const { ports, plan } = this;
+    const groups = () => {
+      if (plan.signal?.aborted) throw aborted();
+      return this.groups();
+    };
+    const lookup = ports.lookUp?.();
+    // Keys have no hashes before the keyspace is known.
+    const held = (holdsWrites && ports.holdWrites?.(lookup ? null : this.hashes())) || [];
+    try {
+      if (lookup !== undefined) await lookup;
+      const head = (group: number) => ports.head(group);
+      const rewinds = (group: number) => ports.tails.rewinds(group);
+      return await findStart({ groups, head, rewinds, missed: () => ports.missed?.() }, held);
+    } finally {
+      for (const range of held) range.release();
     }
   }
 
@@ -353,7 +349,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     const { prefix } = this.plan;
     const within = prefix && { lower: prefix.lower, upper: prefix.upper };
     let deadline: Deadline | undefined;
-    while (this.presentFrom < HASHES) {
+    while (this.presentFrom < HASH_END) {
       if (this.failure !== undefined) throw this.failure;
       const start =
         sought === null ? this.presentFrom : sought.find((it) => it >= this.presentFrom);
@@ -389,7 +385,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       }
       given.end = this.presentFrom = page.next;
     }
-    this.presentFrom = HASHES;
+    this.presentFrom = HASH_END;
   }
 
   /** Records a scanned range. Adjacent ranges at the same index merge to keep tokens short. */
@@ -507,11 +503,6 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
 
 function aborted(): RaftKVError {
   return new RaftKVError("ABORTED", "the caller's signal aborted the watch");
-}
-
-/** Backs off as an outage lasts, because thousands of watches may be polling independently. */
-function backOff(missedFor: number): Promise<void> {
-  return pause(Math.min(READ_RETRY_MS + missedFor / 4, READ_RETRY_MS_MAX));
 }
 
 /** Whether the value changed, as opposed to only its TTL or alarms. */

@@ -4,9 +4,17 @@ import type { ShardInformation } from "../../admin/types.ts";
 import { copyKey, type Key } from "../../base/codec/key.ts";
 import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { ENDED, within } from "../../base/flow/deadline.ts";
 import { LIST_ENTRIES_MAX } from "../../base/limits.ts";
 import { checkArguments } from "../../base/validation.ts";
-import { asError, type CallSettings, DEFAULT_CALL, mayThrow, refuse } from "../../calls/call.ts";
+import {
+  asError,
+  type CallSettings,
+  callError,
+  DEFAULT_CALL,
+  mayThrow,
+  refuse,
+} from "../../calls/call.ts";
 import { type WaitRound, waitFor } from "../../calls/read/wait-for.ts";
 import type { PlannedKeyspace } from "../../calls/transactions/plan.ts";
 import { Watch } from "../../calls/watch/watch.ts";
@@ -44,7 +52,7 @@ import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import { continueAfter, keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
 import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
-import { failingPorts, feedPorts } from "../wiring/feed-ports.ts";
+import { failingPorts, feedPorts, holdWrites } from "../wiring/feed-ports.ts";
 
 /** The node or client that the API acts on. */
 export type NodeOrClient = NodeLifecycle | ClientConnection;
@@ -81,8 +89,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   command(key: K, arg: Command, options?: CommandOptions): Promise<Ret> {
     try {
       const call = options === undefined ? DEFAULT_CALL : resolveCommandOptions(options);
-      if (!COMMAND_TRACES.hasSubscribers) return this.send(key, arg, call);
-      return COMMAND_TRACES.run(this.trace(key, arg), call, (it) => this.send(key, arg, it));
+      if (!COMMAND_TRACES.hasSubscribers) return this.sendInOrder(key, arg, call);
+      return COMMAND_TRACES.run(this.trace(key, arg), call, (it) => this.sendInOrder(key, arg, it));
     } catch (error) {
       return this.endpoint.refuseCommand(error);
     }
@@ -154,6 +162,36 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     return QUERY_TRACES.hasSubscribers
       ? QUERY_TRACES.run(this.trace(key, arg), call, ask)
       : ask(call);
+  }
+
+  /** Sends a command after this process's earlier transactions on its key, and starting watches. */
+  private sendInOrder(key: K, arg: Command, call: CallSettings): Promise<Ret> {
+    const { endpoint, name: keyspace } = this;
+    if (endpoint.order.isEmpty) return this.send(key, arg, call);
+    try {
+      if (!endpoint.order.has({ keyspace, key: key as Key })) return this.send(key, arg, call);
+      return this.sendHeld(copyKey(key), arg, call);
+    } catch (error) {
+      return endpoint.refuseCommand(error);
+    }
+  }
+
+  /** Kept separate so that other commands do not allocate its closure context. */
+  private sendHeld(key: Key, arg: Command, call: CallSettings): Promise<Ret> {
+    return this.endpoint.order.hold(
+      { keyspace: this.name, key },
+      arg,
+      call,
+      (copy, rest) => this.send(key as K, copy as Command, rest),
+      (error) => this.endpoint.refuseCommand(error),
+    );
+  }
+
+  /** Lets a write of many keys wait as `sendInOrder` does. What it waits for has a timeout. */
+  private async afterEarlierCalls({ signal }: CallSettings): Promise<void> {
+    const earlier = this.endpoint.order.afterKeyspace(this.name);
+    if (earlier === undefined || (await within(earlier, undefined, signal)) !== ENDED) return;
+    throw callError("ABORTED", "not applied", { keyspace: this.name });
   }
 
   private send(key: K, arg: Command, call: CallSettings, isLookedUp = false): Promise<Ret> {
@@ -355,6 +393,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   }
 
   private async select(action: "count" | "clear", plan: SelectionPlan): Promise<number> {
+    if (action === "clear") await this.afterEarlierCalls(plan.call);
     const service = await this.endpoint.access();
     const gateway = this.initializedGateway();
     const lookup = routesLookup(gateway, this.name);
@@ -366,7 +405,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   /**
    * Streams committed changes, on any node. Each key's changes arrive in order, without gaps or
-   * duplicates. Commands on a key that were committed together appear as one change.
+   * duplicates. Commands on a key that were committed together appear as one change. The stream
+   * includes everything that this node or client writes after this call, even before the loop starts.
    *
    * A slow consumer never blocks writers. Its iteration fails with `HISTORY_GONE` if the next
    * change is no longer retained.
@@ -390,10 +430,13 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       // Fail asynchronously: a retry loop that only awaits the watch would starve the event loop.
       return new Watch(failingPorts(this.name, error), plan);
     }
-    const { core, keyspaces } = this.endpoint.gateway();
+    const gateway = this.endpoint.gateway();
     const call = { ...DEFAULT_CALL, signal: plan.signal };
     const lookUp = () => (this.findIfKnown() ? undefined : this.findWithShards(call));
-    return new Watch({ ...feedPorts(core, keyspaces, this.name), lookUp }, plan);
+    const ports = feedPorts(gateway.core, gateway.keyspaces, this.name);
+    const hold = (hashes: ReadonlySet<number> | null) =>
+      holdWrites(gateway, this.endpoint.order, this.name, hashes);
+    return new Watch({ ...ports, lookUp, holdWrites: hold }, plan);
   }
 
   /**
@@ -428,8 +471,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
 
   private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<number> {
     const argument = copyValue(arg);
-    const service = await this.endpoint.access();
     const call = resolveCallOptions(options);
+    await this.afterEarlierCalls(call);
+    const service = await this.endpoint.access();
     const local = this.findIfKnown() ?? (await this.findWithShards(call));
     local.checks?.commands.check(argument);
     return service.commandOnKeyspace(this.name, argument, call);

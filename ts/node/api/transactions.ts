@@ -5,6 +5,7 @@ import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { describeInput } from "../../base/validation.ts";
 import { DEFAULT_CALL_MS, refuse } from "../../calls/call.ts";
+import type { NamedKey } from "../../calls/transactions/call-order.ts";
 import {
   AtomicRun,
   type CallbackRun,
@@ -57,6 +58,8 @@ export class AtomicOperation<Results extends unknown[] = []> {
   private invalid: { readonly error: unknown } | undefined;
   /** @internal Set by a part that resolves some errors to a result, so that they are not alerts. */
   isFailedCheck: ((error: unknown) => boolean) | undefined;
+  /** @internal Cleared for a part's background work, which the application's writes may overtake. */
+  keepsCallOrder = true;
 
   /** @internal Created by `atomic`. */
   constructor(host: TransactionHost) {
@@ -97,7 +100,8 @@ export class AtomicOperation<Results extends unknown[] = []> {
 
   /**
    * Runs the calls as one strictly serializable transaction, exactly once. It queues for contended
-   * keys. Committing again runs the calls again.
+   * keys. Later writes of this node or client on its keys wait for it. Committing again runs the
+   * calls again.
    *
    * @param options - Total timeout, abort signal and idempotency key.
    * @returns The calls' results, in the order in which they were added.
@@ -110,11 +114,15 @@ export class AtomicOperation<Results extends unknown[] = []> {
       if (this.invalid !== undefined) throw this.invalid.error;
       const { host, isFailedCheck } = this;
       const calls = this.calls.map((call) => (typeof call === "function" ? call() : call));
-      const run = (timeout: number) =>
-        new AtomicRun(host, { ...settings, timeout, isFailedCheck }, calls.map(planned)).run();
       const lookups = calls
         .filter(isLate)
         .map(({ handle }) => handle.afterShardLookup(settings, () => {}));
+      const { order } = host.endpoint;
+      const ticket = this.keepsCallOrder ? order.enter(calls.map(namedKey)) : undefined;
+      const run = async (timeout: number) => {
+        const own = { ...settings, timeout, isFailedCheck };
+        return new AtomicRun(host, own, calls.map(planned), ticket).run();
+      };
       const runLater = async () => {
         const { clock } = host.endpoint.gateway().core.reads;
         const until = clock.now() + settings.timeout;
@@ -122,7 +130,12 @@ export class AtomicOperation<Results extends unknown[] = []> {
         return run(until - clock.now());
       };
       const result = lookups.length === 0 ? run(settings.timeout) : runLater();
-      return host.endpoint.delays.follow(result) as Promise<Results>;
+      // It may fail before it runs.
+      const ended = result.catch((error: unknown) => {
+        ticket?.leave();
+        return refuse(error);
+      });
+      return host.endpoint.delays.follow(ended) as Promise<Results>;
     } catch (error) {
       return refuse(error);
     }
@@ -235,6 +248,7 @@ export class Transaction {
 /** A call on a keyspace that must be looked up first. */
 interface LateCall {
   readonly handle: Keyspace<unknown, unknown, unknown, unknown, unknown>;
+  readonly key: Key;
   plan(): TransactionCall;
 }
 
@@ -246,6 +260,10 @@ function isLate(call: CapturedCall): call is LateCall {
 
 function planned(call: CapturedCall): TransactionCall {
   return isLate(call) ? call.plan() : call;
+}
+
+function namedKey(call: CapturedCall): NamedKey {
+  return { keyspace: (isLate(call) ? call.handle : call.keyspace).name, key: call.key };
 }
 
 /** Validates a call and copies its key and argument. */
@@ -265,5 +283,6 @@ function captureCall(
   const known = handle.hasKnownShards() ? planCall(arg) : undefined;
   const copy = { key: copyKey(key as Key), operation: [isCommand, encodeValue(arg)] } as const;
   if (known !== undefined) return { keyspace: known, ...copy };
-  return { handle, plan: () => ({ keyspace: planCall(decodeValue(copy.operation[1])), ...copy }) };
+  const plan = () => ({ keyspace: planCall(decodeValue(copy.operation[1])), ...copy });
+  return { handle, key: copy.key, plan };
 }

@@ -1,13 +1,17 @@
 /** Connects watches to a node's replicas and to remote leaders. */
 
+import { type Key, writeKey } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { Writer } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { DISK_WAIT_MS, FEED_WAIT_MS } from "../../base/limits.ts";
+import { DISK_WAIT_MS, FEED_WAIT_MS, HASH_END } from "../../base/limits.ts";
 import { type CallSettings, callError, OWN_CALL } from "../../calls/call.ts";
+import type { CallOrder } from "../../calls/transactions/call-order.ts";
 import type { EntryNotification } from "../../calls/watch/entry-notification.ts";
 import { FeedBatch, type FeedPage, readPage } from "../../calls/watch/items.ts";
+import type { HeldRange } from "../../calls/watch/start.ts";
 import { Tails } from "../../calls/watch/tails.ts";
 import type { FeedPorts } from "../../calls/watch/watch.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
@@ -22,7 +26,7 @@ import {
   shardRead,
 } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
-import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import type { Gateway, LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 
 /** Poll interval for a remote leader that has promised no change notification. */
 const FEED_REMOTE_POLL_MS = 20;
@@ -34,6 +38,7 @@ const HEAD: ShardRead = shardRead.feed({ after: -1, known: 0, bytes: 0 });
 /** `undefined` if no leader answered. Its `bytes` are `null` if the leader has no such data. */
 type LeaderReply = FeedReply | undefined;
 
+const keyWriter = new Writer(256);
 const feeds = new WeakMap<Core, NodeFeeds>();
 
 /** The ports for watching a keyspace on a node. */
@@ -41,6 +46,30 @@ export function feedPorts(core: Core, keyspaces: LocalKeyspaces, keyspace: strin
   const known = feeds.get(core) ?? new NodeFeeds(core, keyspaces);
   feeds.set(core, known);
   return known.of(keyspace);
+}
+
+/** Holds a process's writes to the shards of some hashes, or of all, while a watch starts. */
+export function holdWrites(
+  { core, keyspaces }: Gateway,
+  order: CallOrder,
+  keyspace: string,
+  hashes: ReadonlySet<number> | null,
+): HeldRange[] {
+  const entry = keyspaces.directory?.keyspaces.get(keyspace);
+  const hashOf = (key: Key) => {
+    const number = keyspaces.directory?.keyspaces.get(keyspace)?.number;
+    if (number === undefined) return 0;
+    keyWriter.reset();
+    writeKey(keyWriter, key);
+    return core.engine.hashKey(number, keyWriter.bytes.subarray(0, keyWriter.length))?.hash ?? 0;
+  };
+  const shards = entry?.shards.length ? entry.shards : [{ group: -1, end: HASH_END }];
+  const wanted = hashes && [...hashes];
+  return shards.flatMap(({ group, end }, at) => {
+    const start = shards[at - 1]?.end ?? 0;
+    if (wanted?.some((hash) => hash >= start && hash < end) === false) return [];
+    return { group, start, end, release: order.holdRange(keyspace, { start, end, hashOf }) };
+  });
 }
 
 /** Ports for a watch that cannot start: every call throws `reason`. */

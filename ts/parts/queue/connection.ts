@@ -143,6 +143,8 @@ export class QueueConnection {
   /** Commits commands atomically. Returns `false` if they were based on an outdated read. */
   async transact(commands: readonly (readonly [QueueKey, QueueCommand])[]): Promise<boolean> {
     const operation = this.kv.atomic();
+    // An unavailable archive shard must not hold up this process's commands on the head.
+    operation.keepsCallOrder = false;
     for (const [key, command] of commands) operation.command(this.keyspace, key, command);
     try {
       await operation.commit();
