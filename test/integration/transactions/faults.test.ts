@@ -20,10 +20,11 @@ function transfer({ kv }: Pick<TestNode, "kv">) {
 
 it("recovery aborts a stalled attempt, and its late decision cannot commit it", async () => {
   const { cluster, node, bank, vault } = await startBank(1);
+  const other = await openBank(await newClient([node.address]));
   const decision = stall(node, "decide");
   const transferred = transfer(node);
   await decision.reached;
-  expect(await bank.command("a", { add: 10 }, PATIENT)).toBe(10);
+  expect(await other.command("a", { add: 10 }, PATIENT)).toBe(10);
   decision.resume();
   expect(await transferred).toEqual([11, 1]);
   expect([await bank.query("a", "balance"), await vault.query("b", "balance")]).toEqual([11, 1]);
