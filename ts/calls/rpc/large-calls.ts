@@ -1,6 +1,7 @@
 /** RPCs with large payloads. They share a send queue with replication, so it may be full. */
 
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { retryUntil } from "../../base/flow/retry.ts";
 import { RESULTS_CALL } from "../../replica/host/forwarded-results.ts";
 import type { SessionId } from "../../replica/machine/native-machine.ts";
 import { asError } from "../call.ts";
@@ -15,21 +16,18 @@ const CALL_QUEUE_FULL_RETRY_MS = 20;
  * Calls a node, retrying on `OVERLOADED`. The timeout applies separately to the retries and to the
  * reply.
  */
-export async function callWithBackpressure(
+export function callWithBackpressure(
   calls: NodeRpc,
   node: number,
   message: RpcMessage,
   milliseconds: number,
 ): Promise<unknown> {
-  const deadline = new Deadline(milliseconds);
-  for (;;) {
-    try {
-      return await calls.call(node, message, milliseconds);
-    } catch (error) {
-      if (asError(error).code !== "OVERLOADED" || deadline.isOver()) throw error;
-    }
-    await pause(CALL_QUEUE_FULL_RETRY_MS);
-  }
+  return retryUntil(
+    new Deadline(milliseconds),
+    CALL_QUEUE_FULL_RETRY_MS,
+    () => calls.call(node, message, milliseconds),
+    (error) => asError(error).code === "OVERLOADED",
+  );
 }
 
 /** Sends the results of forwarded commands to the node that submitted them. */

@@ -1,6 +1,7 @@
 /** Registers this node's modules in the fleet, even if it was purged and has to rejoin first. */
 import { RaftKVError } from "../../base/errors.ts";
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import { JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../../base/limits.ts";
 import type { NodeContext } from "../node-context.ts";
 import type { FleetCommand } from "../placement/commands.ts";
@@ -19,12 +20,8 @@ export async function announceModules(
 }
 
 /** Retries an operation that fails until the node has rejoined. Returns false on timeout. */
-export async function retryUntilRejoined(succeeds: () => Promise<boolean>): Promise<boolean> {
-  for (const deadline = new Deadline(REJOIN_WAIT_MS); !deadline.isOver(); ) {
-    if (await succeeds()) return true;
-    await pause(JOIN_RETRY_MS);
-  }
-  return false;
+export function retryUntilRejoined(succeeds: () => boolean | Promise<boolean>): Promise<boolean> {
+  return repeatUntil(new Deadline(REJOIN_WAIT_MS), JOIN_RETRY_MS, succeeds);
 }
 
 /** The error for a call that timed out waiting for the rejoin. */

@@ -3,6 +3,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import {
   ADDRESS_LENGTH_MAX,
   JOIN_RETRY_MS,
@@ -192,11 +193,10 @@ export class PeerDiscovery {
 
   /** Waits, up to a timeout, until the fleet has readmitted these nodes. */
   async waitForReadmission(nodes: readonly number[]): Promise<void> {
-    const deadline = new Deadline(OUTSIDERS_WAIT_MS);
-    while (!nodes.every((node) => this.core.fleet.nodes.has(node)) && !deadline.isOver()) {
-      await pause(JOIN_RETRY_MS);
+    await repeatUntil(new Deadline(OUTSIDERS_WAIT_MS), JOIN_RETRY_MS, () => {
       this.core.checkOpen();
-    }
+      return nodes.every((node) => this.core.fleet.nodes.has(node));
+    });
   }
 
   /** Remembers the gap from a forced recovery of the fleet group on this node. */

@@ -1,5 +1,6 @@
 /** Calls between the client and the member of a shared node that run in one process. */
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import type { Core } from "../core/core.ts";
 import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 
@@ -29,7 +30,6 @@ export function connectDirectly(client: Gateway, member: Gateway): void {
 
 /** Waits for a closing client's direct commands. Its engine waits only for those that it sent. */
 export async function finishDirectCalls(client: Core): Promise<void> {
-  const deadline = new Deadline(CLOSE_WAIT_MS);
-  while (client.localMember !== undefined && client.client.awaitsAnswers && !deadline.isOver())
-    await pause(CLOSE_POLL_MS);
+  const areDone = () => client.localMember === undefined || !client.client.awaitsAnswers;
+  await repeatUntil(new Deadline(CLOSE_WAIT_MS), CLOSE_POLL_MS, areDone);
 }
