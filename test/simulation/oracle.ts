@@ -1,5 +1,5 @@
 /** The test oracle: the committed state of the whole cluster. */
-import { decodeValue, encodeValue } from "../../ts/base/codec/value.ts";
+import { decodeValue } from "../../ts/base/codec/value.ts";
 import { directoryModule } from "../../ts/cluster/directory/directory.ts";
 import { DIRECTORY_NAME, type DirectoryState } from "../../ts/cluster/directory/state.ts";
 import {
@@ -9,7 +9,6 @@ import {
   groupById,
 } from "../../ts/cluster/placement/state.ts";
 import { fleetModule } from "../../ts/cluster/placement/state-machine.ts";
-import { keyspaceModule } from "../../ts/node/keyspaces/local-keyspaces.ts";
 import { toEventBuffer } from "../../ts/replica/addon/event-buffer.ts";
 import { EVENT } from "../../ts/replica/addon/frames.ts";
 import {
@@ -22,13 +21,9 @@ import { Leases } from "../../ts/replica/host/leases.ts";
 import { ReadIndexRounds } from "../../ts/replica/host/read-index.ts";
 import { Replica } from "../../ts/replica/host/replica.ts";
 import { DataMachine } from "../../ts/replica/machine/data-machine.ts";
-import { EncodedResult, type EntryContext } from "../../ts/replica/machine/machine.ts";
+import type { EntryContext } from "../../ts/replica/machine/machine.ts";
 import { Sessions } from "../../ts/replica/machine/sessions.ts";
 import { statusOf } from "../../ts/shard/leader/shard-status.ts";
-import { LegacyShard } from "../../ts/shard/legacy/shard.ts";
-import type { ValuePerKey } from "../../ts/shard/module/module.ts";
-import type { KeyIndex } from "../../ts/shard/protocol/entry.ts";
-import { type StatusReply, shardRead } from "../../ts/shard/protocol/requests.ts";
 import type { HashRange } from "../../ts/shard/protocol/status.ts";
 import { KEYSPACE } from "./calls.ts";
 import { eventFrames } from "./frames.ts";
@@ -57,7 +52,6 @@ export interface OracleShard extends Owner {
 }
 
 export interface OracleOptions {
-  readonly module: ValuePerKey;
   readonly keys: readonly string[];
   readonly executions: ExecutionChecker;
   /** Called when a command's effect commits in a native shard. */
@@ -75,16 +69,13 @@ export class Oracle {
   /** Native shards and groups. */
   readonly kept = new Map<number, NativeShardOracle>();
   readonly histories: Histories;
-  private readonly module: ValuePerKey;
-  private readonly index: KeyIndex = new Map();
   private readonly checks: ConsistencyChecks;
   private readonly times = new Times();
   private readonly keys: readonly string[];
   private readonly executions: ExecutionChecker;
 
-  constructor({ module, keys, executions, happened, differs }: OracleOptions) {
+  constructor({ keys, executions, happened, differs }: OracleOptions) {
     this.executions = executions;
-    this.module = module;
     this.keys = keys;
     this.histories = new Histories(happened);
     this.checks = new ConsistencyChecks(0, ({ name }, { index }) =>
@@ -93,9 +84,7 @@ export class Oracle {
   }
 
   get shards(): OracleShard[] {
-    const machines = [...this.replicas.values()].map(({ machine }) => machine);
-    const shards = machines.filter((machine) => machine instanceof LegacyShard);
-    return [...shards.map(legacyShardView), ...this.nativeShards.map(nativeShardView)];
+    return this.nativeShards.map(nativeShardView);
   }
 
   get nativeShards(): NativeShardOracle[] {
@@ -129,11 +118,10 @@ export class Oracle {
       return isNew;
     }
     const { words, floats, bytes } = toEventBuffer(eventFrames.entry(group.id, index, term, body));
-    const before = ownedBy(replica);
     replica.apply(words, floats, bytes, EVENT.rest);
     const { context } = replica as unknown as { context: EntryContext };
     this.times.passed(group.id, context.now);
-    return isNew || ownedBy(replica) !== before;
+    return isNew;
   }
 
   private applyNative(group: SimulatedGroup, index: number, body: Uint8Array): boolean {
@@ -160,29 +148,22 @@ export class Oracle {
 
   forget(group: number): void {
     this.kept.delete(group);
-    const machine = this.replicas.get(group)?.machine;
-    if (machine instanceof LegacyShard) machine.close();
     this.replicas.delete(group);
   }
 
   private attach(group: SimulatedGroup): Replica | undefined {
     const { id } = group;
-    const { name, module, settings } = descriptorOf(group);
+    const { name } = descriptorOf(group);
     const sessions = new Sessions();
     const engine = {
       giveResults: () => false,
       readIndex: () => Promise.reject(new Error("nobody reads here")),
     };
-    let machine: DataMachine<never> | LegacyShard;
+    let machine: DataMachine<never>;
     if (id === FLEET_GROUP) {
       machine = new DataMachine(fleetModule, fleetImage) as DataMachine<never>;
     } else if (name === DIRECTORY_NAME) {
       machine = new DataMachine(directoryModule) as DataMachine<never>;
-    } else if (module === keyspaceModule(KEYSPACE)) {
-      const { index } = this;
-      const { keyspace, range } = settings;
-      const common = { keyspace, module: this.module, group: id, index, range };
-      machine = new LegacyShard({ ...common, retained: sessions });
     } else {
       return undefined;
     }
@@ -203,24 +184,10 @@ function descriptorOf({ descriptor }: SimulatedGroup): Descriptor {
   return decodeValue(descriptor.subarray(shardPrefixLength(descriptor))) as Descriptor;
 }
 
-function legacyShardView(shard: LegacyShard): OracleShard {
-  const { group, range, statusName } = shard;
-  const reply = shard.query(encodeValue(shardRead.status()));
-  if (!(reply instanceof EncodedResult)) throw new Error("a shard does not tell its status");
-  const { status } = decodeValue(reply.bytes) as StatusReply;
-  const handedOver = status.type === "handedOver" ? (status as HashRange) : null;
-  return { group, range, statusName, handedOver };
-}
-
 function nativeShardView({ group, standing }: NativeShardOracle): OracleShard {
   const { start, end, movingStart, movingEnd } = standing;
   const statusName = statusOf(standing);
   const isMoving = statusName === "handedOver";
   const handedOver = isMoving ? { start: movingStart, end: movingEnd } : null;
   return { group, range: { start, end }, statusName, handedOver };
-}
-
-function ownedBy({ machine }: Replica): string {
-  if (!(machine instanceof LegacyShard)) return "";
-  return `${machine.range.start} ${machine.range.end} ${machine.statusName}`;
 }

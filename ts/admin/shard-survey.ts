@@ -2,7 +2,7 @@
 
 import { SURVEY_CALL_MS } from "../base/limits.ts";
 import type { NodeContext } from "../cluster/node-context.ts";
-import type { HostedShard } from "../shard/protocol/hosted-shard.ts";
+import { isShard } from "../shard/protocol/hosted-shard.ts";
 import { inOrderOf } from "./members.ts";
 
 /** Shards per status RPC. */
@@ -71,8 +71,8 @@ export class ShardSurvey {
     const one = async (group: number): Promise<SurveyedShard[]> => {
       const replica = host.replica(group);
       const status = await engine.groupStatus(group).catch(() => undefined);
-      if (!replica?.leading || status === undefined) return [];
-      const machine = replica.machine as HostedShard;
+      const machine = replica?.machine;
+      if (!replica?.leading || status === undefined || !isShard(machine)) return [];
       const { keys, size } = machine.statistics();
       const voters = status.members.filter(({ voter }) => voter).map(({ node }) => node);
       const target = fleet.groups.byId(group)?.members ?? [];

@@ -147,6 +147,20 @@ export function callError(
   return shouldSkipStack() ? withoutStack(make) : make();
 }
 
+/**
+ * The route of the keys in a legacy shard. No group has this id, so calls wait as they do for a
+ * leader, until the conversion publishes the native shard's route.
+ */
+export const CONVERTING_GROUP = 0x7fff_ffff;
+
+/** The error of a call that timed out while it waited for a legacy shard's conversion. */
+export function conversionError(target: CallTarget, outcome: Outcome = "not applied"): RaftKVError {
+  const message =
+    `a shard that raft-kv 0.1.0 created has yet to convert to the current format${suffixOf(target, outcome)}. ` +
+    "The conversion starts once the keyspace is open on a majority of the shard's nodes, and `npx raft-kv status` shows it. Try again afterwards";
+  return new RaftKVError("SHARD_TRANSITION_TIMEOUT", message, { outcome, ...target });
+}
+
 /** The error of a query whose key stayed locked. */
 export function lockTimeout(target: CallTarget): RaftKVError {
   const message = `a transaction has locked the key, and another of its shards is unavailable. Check \`npx raft-kv status\` and try again${suffixOf(target, "not applied")}`;

@@ -1,6 +1,6 @@
 /** A bulk command reports the range it covered, and its result moves with its first hash. */
 import { beforeEach, expect, it } from "vitest";
-import { decodeValue, keyIdentity } from "../../../ts/base/codec/index.ts";
+import { decodeValue } from "../../../ts/base/codec/index.ts";
 import { EncodedResult, Refusal } from "../../../ts/replica/machine/machine.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
 import {
@@ -9,7 +9,7 @@ import {
   shardCommand,
   shardRead,
 } from "../../../ts/shard/protocol/requests.ts";
-import { type Answered, END, fingerprintOf, Group } from "./harness.ts";
+import { type Answered, END, Group } from "./harness.ts";
 
 const HALF = END / 2;
 const UPPER = { start: HALF, end: END };
@@ -36,7 +36,7 @@ function answer(answered: Answered): unknown {
 
 function countOf(group: Group, hash: number): unknown {
   const key = `key-${hash}`;
-  return group.machine.find(hash, fingerprintOf(key), keyIdentity(key))?.value;
+  return group.get(key);
 }
 
 function add(to: Group, hash: number): void {

@@ -2,7 +2,6 @@
 import {
   decodeValue,
   encodeValue,
-  keyIdentity,
   Writer,
   writeKey,
   writeValue,
@@ -17,10 +16,10 @@ import {
   type StateMachine,
 } from "../../../ts/replica/machine/machine.ts";
 import { Sessions } from "../../../ts/replica/machine/sessions.ts";
+import type { Entry } from "../../../ts/shard/legacy/hash-trie.ts";
 import { LegacyShard } from "../../../ts/shard/legacy/shard.ts";
+import type { ShardState } from "../../../ts/shard/legacy/state.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
-import type { ShardObserver } from "../../../ts/shard/module/observer.ts";
-import { findEntry, type KeyIndex } from "../../../ts/shard/protocol/entry.ts";
 import type {
   ShardCommand,
   ShardRead,
@@ -90,31 +89,14 @@ export class Group {
 
   readonly group: number;
   readonly module: ValuePerKey;
-  readonly keyIndex: KeyIndex;
 
-  constructor(
-    group: number,
-    module: ValuePerKey,
-    range: HashRange | null,
-    keyIndex: KeyIndex = new Map(),
-    observer?: ShardObserver,
-    firstIndex = 0,
-  ) {
+  constructor(group: number, module: ValuePerKey, range: HashRange | null, firstIndex = 0) {
     this.group = group;
     this.ownSession = { node: 900 + group, incarnation: 1 };
     this.module = module;
-    this.keyIndex = keyIndex;
     this.index = firstIndex;
     const retained = this.sessions;
-    const common = {
-      keyspace: "ks",
-      group,
-      module: this.module,
-      index: keyIndex,
-      range,
-      retained,
-    };
-    this.machine = new LegacyShard(observer === undefined ? common : { ...common, observer });
+    this.machine = new LegacyShard({ keyspace: "ks", group, module, range, retained });
   }
 
   /** Appends a command to the log and applies it. */
@@ -174,9 +156,27 @@ export class Group {
     return this.commit({ ...this.ownSession, ...session, key: key as string, hash, argument });
   }
 
+  get state(): ShardState {
+    return this.machine.state;
+  }
+
+  owns(hash: number): boolean {
+    return hash >= this.state.start && hash < this.state.end;
+  }
+
+  /** The owned entries, without tombstones. */
+  entries(): Entry[] {
+    const { table, start, end } = this.state;
+    return table.within(start, end).filter(({ value }) => value !== undefined);
+  }
+
+  /** A copy of the owned keys and values. */
+  contents(): Map<string, unknown> {
+    return new Map(this.entries().map(({ key, value }) => [key as string, structuredClone(value)]));
+  }
+
   get(key: string): unknown {
-    const entry = findEntry(this.keyIndex, keyIdentity(key));
-    return entry?.shard === this.machine ? entry.value : undefined;
+    return this.entries().find((entry) => entry.key === key)?.value;
   }
 
   snapshot(): Uint8Array[] {
@@ -190,16 +190,16 @@ export class Group {
   }
 
   /** Another replica, from a snapshot of this one. */
-  clone(keyIndex?: KeyIndex, observer?: ShardObserver): Group {
-    return this.cloner()(keyIndex, observer);
+  clone(): Group {
+    return this.cloner()(this.module);
   }
 
   /** Makes any number of other replicas, all from one snapshot. */
-  cloner(): (keyIndex?: KeyIndex, observer?: ShardObserver) => Group {
-    const { group, module, index, now, own } = this;
+  cloner(): (module: ValuePerKey) => Group {
+    const { group, index, now, own } = this;
     const [pieces, sessions, log] = [this.snapshot(), this.sessions.image(), [...this.log]];
-    return (keyIndex = new Map(), observer) => {
-      const copy = new Group(group, module, null, keyIndex, observer);
+    return (module) => {
+      const copy = new Group(group, module, null);
       copy.load(pieces, sessions, index, now);
       copy.log.push(...log);
       copy.own = own;

@@ -1,16 +1,13 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
-import { compareEntries, HashTrie } from "../../../ts/shard/legacy/hash-trie.ts";
-import { type Shard, ShardEntry } from "../../../ts/shard/protocol/entry.ts";
+import { compareEntries, type Entry, HashTrie } from "../../../ts/shard/legacy/hash-trie.ts";
 import { END } from "./harness.ts";
 
-const nowhere = undefined as unknown as Shard;
-
-function entryOf(hash: number, fingerprint: number, identity: string): ShardEntry {
-  return new ShardEntry(nowhere, identity, identity, hash, fingerprint, 0);
+function entryOf(hash: number, fingerprint: number, identity: string): Entry {
+  return { key: identity, identity, hash, fingerprint, value: 1, size: 1, version: 0, epoch: 0 };
 }
 
-function all(table: HashTrie): ShardEntry[] {
+function all(table: HashTrie): Entry[] {
   return table.within(0, END);
 }
 
@@ -22,7 +19,7 @@ const someHash = fc.oneof(
 );
 
 describe("the hash trie", () => {
-  it("matches a sorted Map through inserts, removals and range cuts", () => {
+  it("matches a sorted Map through inserts and removals", () => {
     const step = fc.record({
       hash: someHash,
       fingerprint: fc.integer({ min: -2, max: 2 }),
@@ -36,7 +33,7 @@ describe("the hash trie", () => {
         someHash,
         (steps, a, b) => {
           const table = new HashTrie();
-          const model = new Map<string, ShardEntry>();
+          const model = new Map<string, Entry>();
           for (const { hash, fingerprint, name, remove } of steps) {
             const id = `${hash}/${fingerprint}/${name}`;
             const present = model.get(id);
@@ -56,9 +53,7 @@ describe("the hash trie", () => {
           const [start, end] = [Math.min(a, b), Math.max(a, b)];
           const inside = sorted.filter(({ hash }) => hash >= start && hash < end);
           expect(table.within(start, end)).toEqual(inside);
-          const cut = table.cut(start, end);
-          expect(all(cut)).toEqual(inside);
-          expect(cut.count).toBe(inside.length);
+          for (const entry of inside) table.remove(entry);
           expect(all(table)).toEqual(sorted.filter((entry) => !inside.includes(entry)));
           for (const entry of all(table)) table.remove(entry);
           expect(table.count).toBe(0);

@@ -3,13 +3,7 @@ import { describe, expect, it, vi } from "vitest";
 import { decodeValue, encodeValue } from "../../../ts/base/codec/index.ts";
 import { type EncodedResult, PARKED, Refusal } from "../../../ts/replica/machine/machine.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
-import { findEntry } from "../../../ts/shard/protocol/entry.ts";
-import {
-  type KeysReply,
-  type StatusReply,
-  shardCommand,
-  shardRead,
-} from "../../../ts/shard/protocol/requests.ts";
+import { type StatusReply, shardCommand, shardRead } from "../../../ts/shard/protocol/requests.ts";
 import { commandOf, digestOf, END, fingerprintOf, Group, hashOf, plain } from "./harness.ts";
 
 const ALL = { start: 0, end: END };
@@ -38,21 +32,19 @@ function refusalOf(answered: unknown): Refusal {
 }
 
 describe("a command on one key", () => {
-  it("sets, replaces and removes, and counts keys, size and load", () => {
+  it("sets, replaces and removes, and counts keys and size", () => {
     const group = new Group(1, KV as ValuePerKey, ALL);
     expect(group.run("a", { set: 1 })).toBe("ok");
     expect(group.run("a", { set: { deep: [1] } })).toBe("ok");
     expect(group.run("b", { set: null })).toBe("ok");
     expect(group.get("a")).toEqual({ deep: [1] });
     expect(group.get("b")).toBe(null);
-    expect(group.machine.statistics()).toMatchObject({ keys: 2, size: 2, load: 15 });
+    expect(group.state).toMatchObject({ keys: 2, size: 2 });
     expect(group.run("a", "unset")).toBe("ok");
     expect(group.run("never", "unset")).toBe("ok");
     expect(group.get("a")).toBeUndefined();
-    expect(group.keyIndex.size).toBe(1);
-    expect(group.machine.statistics()).toMatchObject({ keys: 1, size: 1 });
-    expect(group.machine.takeLoad()).toBe(25);
-    expect(group.machine.takeLoad()).toBe(0);
+    expect(group.state.table.count).toBe(1);
+    expect(group.state).toMatchObject({ keys: 1, size: 1 });
   });
 
   it("passes the callback the key's state and the entry's time and randomness", () => {
@@ -73,7 +65,7 @@ describe("a command on one key", () => {
     }
     expect(seen[0]).toEqual([undefined, 0, "text", { x: "text" }, 1_001]);
     expect(seen[2]).toEqual(["value", 7, "text", 2, 1_002]);
-    expect(one.machine.statistics().keys).toBe(keys.length);
+    expect(one.state.keys).toBe(keys.length);
     expect(digestOf(one.machine)).toBe(digestOf(two.machine));
   });
 
@@ -81,10 +73,10 @@ describe("a command on one key", () => {
     const group = new Group(1, KV as ValuePerKey, ALL);
     const keys = ["5", 5, 5n, "true", true, ["5"], [5], new Uint8Array([5]), [["5"]]];
     for (const key of keys) group.run(key, { set: String(typeof key) }, 77);
-    expect(group.machine.statistics().keys).toBe(keys.length);
-    const page = group.read(shardRead.keys(0, 100)) as KeysReply;
-    expect(page.keys).toHaveLength(keys.length);
-    expect(page.keys).toEqual(expect.arrayContaining(keys as never[]));
+    expect(group.state.keys).toBe(keys.length);
+    const stored = [...group.contents().keys()];
+    expect(stored).toHaveLength(keys.length);
+    expect(stored).toEqual(expect.arrayContaining(keys as never[]));
   });
 
   it("shares no object with callers or between key and value", () => {
@@ -102,12 +94,8 @@ describe("a command on one key", () => {
     const first = group.run(key, 1) as EncodedResult;
     (kept[0] as Uint8Array)[0] = 2;
     (decodeValue(first.bytes) as { inner: number[] }).inner.push(2);
-    expect((group.read(shardRead.keys(0, 9)) as KeysReply).keys).toEqual([key]);
+    expect([...group.contents().keys()]).toEqual([key]);
     expect(plain(group.run(key, 1))).toEqual({ inner: [1] });
-    const entry = [...group.keyIndex.values()][0]!;
-    const answered = group.machine.answer(entry, 1) as { inner: number[] };
-    answered.inner.push(3);
-    expect(entry.value).toEqual({ inner: [1] });
   });
 
   it.each([
@@ -215,37 +203,7 @@ describe("a command on one key", () => {
     expect(group.run("k", { set: 1 }, 199)).toBe("ok");
     const empty = new Group(2, KV as ValuePerKey, null);
     expect(refusalOf(empty.run("k", { set: 1 }, 0)).code).toBe("NOT_YET");
-    expect(empty.machine.owns(0)).toBe(false);
-  });
-});
-
-describe("the observer", () => {
-  it("sees applied commands, and its errors do not affect them", () => {
-    const events: unknown[][] = [];
-    const failures: unknown[] = [];
-    const observer = {
-      committed: (...event: unknown[]) => {
-        events.push(event);
-        if (event[2] === "bad") throw new Error("hook");
-      },
-      hookFailed: (error: unknown) => failures.push(error),
-      changed: vi.fn(),
-    };
-    const group = new Group(1, KV as ValuePerKey, ALL, new Map(), observer);
-    group.run("k", { set: 1 });
-    group.run("k", "unset");
-    expect(group.run("bad", { set: 2 })).toBe("ok");
-    refusalOf(group.run("k", null));
-    expect(events).toEqual([
-      [undefined, 0, "k", { set: 1 }, "ok", 1, 1],
-      [1, 1, "k", "unset", "ok", undefined, 0],
-      [undefined, 0, "bad", { set: 2 }, "ok", 2, 1],
-    ]);
-    expect(failures).toEqual([new Error("hook")]);
-    expect(observer.changed).toHaveBeenCalledTimes(3);
-    group.machine.observer = null;
-    group.run("k", { set: 1 });
-    expect(events).toHaveLength(3);
+    expect(empty.owns(0)).toBe(false);
   });
 });
 
@@ -260,101 +218,35 @@ describe("a command on all keys", () => {
       },
       query: (value) => [value, 1],
     };
-    const events: unknown[][] = [];
-    const observer = {
-      committed: (...event: unknown[]) => events.push(event),
-      hookFailed: () => undefined,
-      changed: () => undefined,
-    };
     const group = new Group(1, module as ValuePerKey, ALL);
     for (let number = 1; number <= 5; number++) group.run(`k${number}`, number);
-    group.machine.observer = observer;
     const reply = group.tell(shardCommand.all({ list: [1] }));
     expect(reply).toEqual({ type: "applied", keys: 4, failed: 1 });
     expect(group.get("k1")).toEqual({ list: [1] });
     expect(group.get("k1")).not.toBe(group.get("k2"));
     expect(group.get("k3")).toBe(3);
     expect(group.get("k4")).toBeUndefined();
-    expect(group.machine.statistics()).toMatchObject({ keys: 4, size: 33 });
-    expect(events).toHaveLength(4);
-    expect(events.every((event) => event[4] === undefined)).toBe(true);
+    expect(group.state).toMatchObject({ keys: 4, size: 33 });
   });
 });
 
-describe("queries", () => {
-  const index = new Map();
-  const group = new Group(1, KV as ValuePerKey, ALL, index);
+describe("reads", () => {
+  const group = new Group(1, KV as ValuePerKey, ALL);
   group.run("k", { set: "v" });
-  const entry = findEntry(index, "k")!;
+  const codeOf = (request: Uint8Array) => refusalOf(group.machine.query(request)).code;
 
-  it("answer from the entry and count load", () => {
-    group.machine.takeLoad();
-    expect(group.machine.answer(entry, "get")).toBe("v");
-    group.machine.loadPerQueryToMissingKey = 3;
-    expect(group.machine.answerMissing()).toBeUndefined();
-    expect(group.machine.takeLoad()).toBe(4);
+  it("of keys, which 0.4.0 sends, are told to retry", () => {
+    const key = ["k", hashOf("k"), fingerprintOf("k")] as const;
+    const reads = [shardRead.answer(...key, "get"), shardRead.value(...key), shardRead.keys(0, 1)];
+    for (const read of reads) expect(codeOf(encodeValue(read))).toBe("NOT_YET");
   });
 
-  it.each([
-    [
-      "throws",
-      () => {
-        throw new Error("told");
-      },
-      "told",
-    ],
-    ["returns a promise", () => Promise.reject(1), "not a promise"],
-    ["returns a promise as ret", () => [Promise.reject(1), 1], "promise"],
-    ["returns a short tuple", () => [1], "not an array of 1"],
-    ["returns a bad load", () => [1, -1], "load must be"],
-    ["returns a function", () => [() => 1, 1], "function"],
-  ])("refuse when the callback %s", (_name, query, message) => {
-    const module = { ...KV, query } as unknown as ValuePerKey;
-    const keys = new Map();
-    const other = new Group(1, module, ALL, keys);
-    other.run("k", { set: "v" });
-    const refusal = refusalOf(other.machine.answer(findEntry(keys, "k")!, 1));
-    expect(refusal.code).toBe("QUERY_FAILED");
-    expect(refusal.message).toContain('query of keyspace "ks" on key "k": ');
-    expect(refusal.message.toLowerCase()).toContain(message);
-  });
-
-  it("find a forwarded key by its hash", () => {
-    const answer = (key: string) =>
-      group.machine.query(
-        encodeValue(shardRead.answer(key, hashOf(key), fingerprintOf(key), "get")),
-      );
-    expect(answer("k")).toBe("v");
-    expect(answer("other")).toBeUndefined();
-  });
-
-  it("refuse malformed requests", () => {
-    for (const request of [1, null, { type: "nonsense" }, shardRead.chunk(3, 0, 1)]) {
-      expect(refusalOf(group.machine.query(encodeValue(request))).code).toBe("REJECTED");
+  it("are refused if malformed", () => {
+    for (const request of [1, null, shardRead.chunk(3, 0, 1)]) {
+      expect(codeOf(encodeValue(request))).toBe("REJECTED");
     }
-    expect(refusalOf(group.machine.query(new Uint8Array([255]))).code).toBe("REJECTED");
-    expect(refusalOf(group.machine.query(new Uint8Array(0))).code).toBe("REJECTED");
-    expect(refusalOf(group.machine.query(encodeValue(shardRead.keys(-1, 1)))).code).toBe(
-      "BELOW_RANGE",
-    );
-  });
-
-  it("give every key once, page by page", () => {
-    const many = new Group(1, KV as ValuePerKey, ALL);
-    const keys = Array.from({ length: 500 }, (_, number) => `key-${number}`);
-    // Some keys share a hash: a page never ends between them.
-    keys.forEach((key, number) => {
-      many.run(key, { set: 1 }, number - (number % 7));
-    });
-    const found: unknown[] = [];
-    for (let from = 0; from < END; ) {
-      const page = many.read(shardRead.keys(from, 3)) as KeysReply;
-      found.push(...page.keys);
-      expect(page.next).toBeGreaterThan(from);
-      from = page.next;
-    }
-    expect(found).toHaveLength(keys.length);
-    expect(new Set(found)).toEqual(new Set(keys));
+    expect(codeOf(new Uint8Array([255]))).toBe("REJECTED");
+    expect(codeOf(new Uint8Array(0))).toBe("REJECTED");
   });
 });
 
@@ -385,7 +277,6 @@ describe("a shard that is about to own a range", () => {
     expect(group.commit(again, 1_000)).toBe(PARKED);
     expect(parkedOf(group)).toBe(10_000);
     expect(refusalOf(group.commit(sent(10_002), 1_000)).code).toBe("NOT_YET");
-    expect(group.machine.refusalFor(half).code).toBe("NOT_YET");
   });
 
   it("parks up to a number of bytes", () => {

@@ -2,11 +2,9 @@ import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { ChecksumPass, SnapshotWriter } from "../../../ts/replica/machine/machine.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
-import { findEntry, type KeyIndex } from "../../../ts/shard/protocol/entry.ts";
 import {
   type ChangesReply,
   type ChunkReply,
-  type KeysReply,
   type StatusReply,
   shardCommand,
   shardRead,
@@ -46,11 +44,6 @@ class Model {
     else if ("replace" in argument) this.values.set(key, [argument.replace, random()]);
     else this.values.set(key, [...(value ?? []), argument.push]);
   }
-}
-
-function contents(group: Group): Map<string, unknown> {
-  const page = group.read(shardRead.keys(group.machine.range.start, 10_000)) as KeysReply;
-  return new Map((page.keys as string[]).map((key) => [key, structuredClone(group.get(key))]));
 }
 
 /** Sorts the entries and rounds away their random fractions. */
@@ -101,10 +94,10 @@ describe("one shard", () => {
             model.run(key, argument, () => 0);
           }
         }
-        expect(normalized(contents(group))).toEqual(normalized(model.values));
+        expect(normalized(group.contents())).toEqual(normalized(model.values));
         expect(digestOf(group.machine)).toBe(digestOf(twin.machine));
-        expect(group.machine.statistics().keys).toBe(model.values.size);
-        expect(group.keyIndex.size).toBe(model.values.size);
+        expect(group.state.keys).toBe(model.values.size);
+        expect(group.state.table.count).toBe(model.values.size);
         if (running !== null) {
           while (slice(50));
           const restored = new Group(1, LISTS as ValuePerKey, null);
@@ -116,7 +109,7 @@ describe("one shard", () => {
         }
         const copy = group.clone();
         expect(digestOf(copy.machine)).toBe(digestOf(group.machine));
-        expect(copy.machine.statistics()).toMatchObject({ keys: model.values.size });
+        expect(copy.state).toMatchObject({ keys: model.values.size });
       }),
       { numRuns: 200 },
     );
@@ -147,17 +140,14 @@ describe("one shard", () => {
   });
 });
 
-/** Shards of one node that split and merge; `find` is what a node's query does. */
+/** Shards of one node that split and merge. */
 class Keyspace {
-  index: KeyIndex = new Map();
-  groups: Group[] = [
-    new Group(1, LISTS as ValuePerKey, { start: 0, end: END }, this.index, undefined, 40),
-  ];
+  groups: Group[] = [new Group(1, LISTS as ValuePerKey, { start: 0, end: END }, 40)];
   transfers = 0;
   private made = 1;
 
   owner(hash: number): Group {
-    const owners = this.groups.filter(({ machine }) => machine.owns(hash));
+    const owners = this.groups.filter((group) => group.owns(hash));
     expect(owners).toHaveLength(1);
     return owners[0]!;
   }
@@ -169,7 +159,7 @@ class Keyspace {
   /** Carries a transfer out, with commands between its steps. */
   move(sender: Group, receiver: Group, start: number, between: () => void): void {
     const transfer = ++this.transfers;
-    const range = { start, end: sender.machine.range.end };
+    const range = { start, end: sender.state.end };
     receiver.tell(shardCommand.expect(transfer, range, sender.group));
     sender.tell(shardCommand.begin(transfer, range, receiver.group));
     const { since } = (sender.read(shardRead.status()) as StatusReply).status;
@@ -196,36 +186,24 @@ class Keyspace {
 
   split(at: number, between: () => void): void {
     const sender = this.groups[at % this.groups.length]!;
-    const { start, end } = sender.machine.range;
-    const receiver = new Group(++this.made, LISTS as ValuePerKey, null, this.index);
+    const { start, end } = sender.state;
+    const receiver = new Group(++this.made, LISTS as ValuePerKey, null);
     this.groups.push(receiver);
     this.move(sender, receiver, (start + end) / 2, between);
   }
 
   merge(at: number, between: () => void): void {
-    const sorted = [...this.groups].sort((a, b) => a.machine.range.start - b.machine.range.start);
+    const sorted = [...this.groups].sort((a, b) => a.state.start - b.state.start);
     if (sorted.length < 2) return;
     const left = at % (sorted.length - 1);
     const [receiver, sender] = [sorted[left]!, sorted[left + 1]!];
-    this.move(sender, receiver, sender.machine.range.start, between);
-    sender.machine.close();
+    this.move(sender, receiver, sender.state.start, between);
     this.groups = this.groups.filter((group) => group !== sender);
   }
 
   /** All shards crash and come back from their snapshots. */
   restart(): void {
-    this.index = new Map();
-    this.groups = this.groups.map((group) => group.clone(this.index));
-  }
-
-  keys(): string[] {
-    const keys: string[] = [];
-    for (let from = 0; from < END; ) {
-      const page = this.owner(from).read(shardRead.keys(from, 2)) as KeysReply;
-      keys.push(...(page.keys as string[]));
-      from = page.next;
-    }
-    return keys;
+    this.groups = this.groups.map((group) => group.clone());
   }
 }
 
@@ -253,14 +231,10 @@ describe("shards that split and merge", () => {
           else if (kind === "merge") keyspace.merge(at, between);
           else if (kind === "restart") keyspace.restart();
           while (waiting.length > 0) between();
-          const found = new Map<string, unknown>();
-          for (const key of keyspace.keys()) found.set(key, findEntry(keyspace.index, key)?.value);
-          expect(normalized(found)).toEqual(normalized(model.values));
-          for (let number = 0; number <= 40; number++) {
-            const key = `key-${number}`;
-            expect(findEntry(keyspace.index, key) !== undefined).toBe(model.values.has(key));
-          }
-          const counted = keyspace.groups.map(({ machine }) => machine.statistics().keys);
+          const found = keyspace.groups.flatMap((group) => [...group.contents()]);
+          expect(found).toHaveLength(model.values.size);
+          expect(normalized(new Map(found))).toEqual(normalized(model.values));
+          const counted = keyspace.groups.map(({ state }) => state.keys);
           expect(counted.reduce((a, b) => a + b)).toBe(model.values.size);
         }
       }),
@@ -268,21 +242,19 @@ describe("shards that split and merge", () => {
     );
   });
 
-  it("walk every key that exists throughout exactly once while a range moves", () => {
-    for (let moved = 0; moved <= 12; moved++) {
-      const keyspace = new Keyspace();
-      for (let number = 0; number <= 40; number++) keyspace.run(`key-${number}`, { push: 1 });
-      const keys: string[] = [];
-      let pages = 0;
-      for (let from = 0; from < END; pages++) {
-        if (pages === moved) keyspace.split(0, () => undefined);
-        if (pages === moved + 2) keyspace.merge(0, () => undefined);
-        const page = keyspace.owner(from).read(shardRead.keys(from, 3)) as KeysReply;
-        keys.push(...(page.keys as string[]));
-        from = page.next;
-      }
-      expect(keys).toHaveLength(41);
-      expect(new Set(keys).size).toBe(41);
+  it("keep a snapshot whole that is being written while their range is dropped", () => {
+    const keyspace = new Keyspace();
+    for (let number = 0; number <= 40; number++) keyspace.run(`key-${number}`, { push: 1 });
+    for (const transfer of ["split", "merge"] as const) {
+      const { machine } = keyspace.groups.at(-1)!;
+      const [digest, writer] = [digestOf(machine), machine.snapshot()];
+      const pieces = [writer.next(1)!];
+      keyspace[transfer](0, () => undefined);
+      expect(machine.state.table.count).toBe(machine.state.keys);
+      for (let piece = writer.next(50); piece !== null; piece = writer.next(50)) pieces.push(piece);
+      const restored = new Group(1, LISTS as ValuePerKey, null);
+      restored.load(pieces, [], 1, 1);
+      expect(digestOf(restored.machine)).toBe(digest);
     }
   });
 });

@@ -1,6 +1,6 @@
 import { expect, it } from "vitest";
+import type { Entry } from "../../../ts/shard/legacy/hash-trie.ts";
 import { Tally } from "../../../ts/shard/legacy/tally.ts";
-import type { ShardEntry } from "../../../ts/shard/protocol/entry.ts";
 
 it("a legacy shard's tally matches the one that crates/state computes", () => {
   const tally = new Tally();
@@ -11,7 +11,7 @@ it("a legacy shard's tally matches the one that crates/state computes", () => {
     [12_345_678, 3_141_592_653, 9_007_199_254_740_991],
   ] as const;
   const sums = entries.map(([hash, fingerprint, version]) => {
-    tally.add({ hash, fingerprint: fingerprint | 0, version, size: 1.5 } as ShardEntry);
+    tally.add({ hash, fingerprint: fingerprint | 0, version, size: 1.5 } as Entry);
     return [tally.low >>> 0, tally.high >>> 0];
   });
   // The numbers of `crates/state/src/legacy_tally.rs`.

@@ -1,6 +1,6 @@
 /** A legacy shard for the tests of range transfer, as the sender of a migration. */
 import type { Refusal } from "../../../ts/replica/machine/machine.ts";
-import type { ShardObserver } from "../../../ts/shard/module/observer.ts";
+import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
 import {
   type ShardCommand,
   type ShardRead,
@@ -23,10 +23,8 @@ import { digestOf, END, Group } from "./harness.ts";
 let batches = 0;
 
 export class LegacyTestShard implements TestShard {
-  static readonly create: CreateShard = (id, range, surroundings) => {
-    const observer = observerOf(surroundings);
-    return new LegacyTestShard(new Group(id, surroundings.module, range, new Map(), observer, id));
-  };
+  static readonly create: CreateShard = (id, range, surroundings) =>
+    new LegacyTestShard(new Group(id, observed(surroundings), range, id));
   load = 0;
   private readonly group: Group;
 
@@ -45,7 +43,7 @@ export class LegacyTestShard implements TestShard {
   send({ isRetry: retry, ...attempt }: Attempt): Answered {
     const { hash, fingerprint } = hashed(attempt.key);
     const batch = ++batches;
-    const answer = this.group.commit({
+    return this.group.commit({
       ...attempt,
       incarnation: 1,
       batch,
@@ -53,8 +51,6 @@ export class LegacyTestShard implements TestShard {
       hash,
       fingerprint,
     });
-    this.load += this.group.machine.takeLoad();
-    return answer;
   }
 
   acknowledge(node: number, below: number): void {
@@ -76,7 +72,7 @@ export class LegacyTestShard implements TestShard {
   }
 
   get(key: string): unknown {
-    return this.group.machine.owns(hashed(key).hash) ? this.group.get(key) : undefined;
+    return this.group.get(key);
   }
 
   digest(): string {
@@ -89,7 +85,7 @@ export class LegacyTestShard implements TestShard {
 
   cloner(): (surroundings: Surroundings) => LegacyTestShard {
     const clone = this.group.cloner();
-    return (surroundings) => new LegacyTestShard(clone(new Map(), observerOf(surroundings)));
+    return (surroundings) => new LegacyTestShard(clone(observed(surroundings)));
   }
 
   catchUp(leader: this): void {
@@ -97,12 +93,12 @@ export class LegacyTestShard implements TestShard {
   }
 }
 
-function observerOf({ committed }: Surroundings): ShardObserver {
-  return {
-    committed: (_before, _size, key, argument) => committed?.(key as string, argument),
-    hookFailed: (error) => {
-      throw error;
-    },
-    changed: () => undefined,
+/** Reports each command that returns, since a legacy shard runs only committed ones. */
+function observed({ module, committed }: Surroundings): ValuePerKey {
+  const command: ValuePerKey["command"] = (value, size, key, argument, context) => {
+    const outcome = module.command(value, size, key, argument, context);
+    committed?.(key as string, argument);
+    return outcome;
   };
+  return { ...module, command };
 }

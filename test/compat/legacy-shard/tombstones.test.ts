@@ -29,6 +29,6 @@ it("a sender aborts a transfer when it has too many tombstones", () => {
   }
   expect(status()).toBe("serving");
   expect(group.tell(shardCommand.handOver(3))).toEqual({ type: "over", outcome: "aborted" });
-  expect(group.machine.statistics()).toMatchObject({ keys: 1, size: 1 });
-  expect(group.keyIndex.size).toBe(1);
+  expect(group.state).toMatchObject({ keys: 1, size: 1 });
+  expect(group.state.table.count).toBe(1);
 });

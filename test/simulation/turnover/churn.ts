@@ -8,7 +8,7 @@
  * until then the two count as alive together, which only probation makes safe.
  */
 import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
-import { Calls, idModule } from "../calls.ts";
+import { Calls } from "../calls.ts";
 import { allValues, useAll } from "../final-checks.ts";
 import { runIn } from "../harness.ts";
 import { checkCounts } from "../invariants/exact-counts.ts";
@@ -55,7 +55,6 @@ class Churn implements Service {
     this.purgeWindow = time.pick([5_000, 600_000])!;
     this.nodes = ["s1", "s2", "s3"].map((name) => new Instance(this, name));
     this.oracle = new Oracle({
-      module: idModule() as never,
       keys: this.keys,
       executions: new ExecutionChecker(() => 0),
       happened: () => undefined,

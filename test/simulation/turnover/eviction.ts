@@ -6,7 +6,7 @@
 import { Writer, writeKey } from "../../../ts/base/codec/index.ts";
 import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
 import { entryOf } from "../../unit/replica/host/support.ts";
-import { Calls, EXPECTED, idModule } from "../calls.ts";
+import { Calls, EXPECTED } from "../calls.ts";
 import { allValues, useAll } from "../final-checks.ts";
 import { runIn } from "../harness.ts";
 import { checkCounts } from "../invariants/exact-counts.ts";
@@ -58,7 +58,6 @@ class Eviction implements Service {
     this.calls = new Calls(time);
     this.nodes = ["s1", "s2", "s3"].map((name) => new Instance(this, name));
     const oracle = new Oracle({
-      module: idModule() as never,
       keys: this.keys,
       executions: new ExecutionChecker(() => 0),
       happened: () => undefined,

@@ -9,7 +9,6 @@ import { type CallSettings, DEFAULT_CALL } from "../../../ts/calls/call.ts";
 import { type KeyspaceReplica, Queries } from "../../../ts/calls/read/queries.ts";
 import { type NativeEngine, openEngine } from "../../../ts/replica/addon/engine.ts";
 import { EncodedResult } from "../../../ts/replica/machine/machine.ts";
-import { LegacyShard } from "../../../ts/shard/legacy/shard.ts";
 import type { KeyIndex } from "../../../ts/shard/protocol/entry.ts";
 import {
   type ChunkReply,
@@ -21,6 +20,7 @@ import {
 import { OPTIONS } from "../replica/addon/support.ts";
 import { settled } from "./harness.ts";
 import { advanceTime, Network, type Node, runToCompletion, SHORT } from "./network.ts";
+import { QueriedShard } from "./queried-shard.ts";
 
 const KEYSPACE = 3;
 const [LOWER, UPPER] = [10, 11];
@@ -75,10 +75,13 @@ function cluster() {
     node.attach(
       group,
       (retained) =>
-        new LegacyShard({
-          ...{ keyspace: "kv", group, module, retained, index: indexes.get(node.id)! },
-          range: group === LOWER ? { start: 0, end: END } : null,
-        }),
+        new QueriedShard(
+          {
+            ...{ keyspace: "kv", group, module, retained },
+            range: group === LOWER ? { start: 0, end: END } : null,
+          },
+          indexes.get(node.id)!,
+        ),
     );
   const [one, two, three] = [1, 2, 3].map((id) => network.node(id)) as [Node, Node, Node];
   attach(two, LOWER);

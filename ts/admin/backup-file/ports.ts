@@ -72,7 +72,7 @@ export interface OpenedRange {
    * its split has stale copies of their keys.
    */
   readonly overlaps?: boolean;
-  /** Whether entries come in hash order. Not set by legacy shards and older releases. */
+  /** Whether entries come in hash order. Not set for a legacy shard that 0.4.0 serves. */
   readonly isSorted?: boolean;
 }
 

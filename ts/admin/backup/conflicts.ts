@@ -6,7 +6,7 @@ import { BACKUP_CALL_MS, PLACED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { type Spool, timeoutForPayload } from "../../calls/rpc/spool.ts";
 import type { Host } from "../../replica/host/host.ts";
-import { isShard } from "../../shard/protocol/hosted-shard.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { PlacedReply } from "../../shard/protocol/requests.ts";
 import { MALFORMED_ENTRY, NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 
@@ -55,7 +55,7 @@ export class ConflictChecks {
     if ((await within(replica.readable(), BACKUP_CALL_MS, undefined)) === ENDED)
       return NOTHING_PLACED;
     const { machine } = replica;
-    if (host.replica(group) !== replica || !replica.whole || !isShard(machine))
+    if (host.replica(group) !== replica || !replica.whole || !(machine instanceof NativeShard))
       return NOTHING_PLACED;
     const reply = machine.previewPlace(entries);
     if (reply === undefined) throw new RaftKVError("BACKUP_DAMAGED", MALFORMED_ENTRY);

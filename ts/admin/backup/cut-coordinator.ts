@@ -10,6 +10,7 @@ import {
   HASH_END,
 } from "../../base/limits.ts";
 import { type DirectoryShard, parseShardName } from "../../cluster/directory/state.ts";
+import { routedShards } from "../../cluster/groups/availability.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import type { Cut, CutHandle, CutKeyspace, CutSource } from "../backup-file/ports.ts";
 import { findRegistered } from "../lookup.ts";
@@ -141,7 +142,7 @@ export class CutCoordinator implements CutSource {
   /** After a recovery the directory may predate a split, whose new shard only the fleet lists. */
   private listShards(keyspace: CutKeyspace): (ListedShard & { readonly isOptional?: true })[] {
     const { name, lost } = keyspace;
-    const { shards } = findRegistered(this.ports, keyspace, "backup");
+    const shards = routedShards(findRegistered(this.ports, keyspace, "backup"));
     const fleet = this.ports.fleet();
     const unlisted = (fleet.lost.size === 0 ? [] : fleet.groups.values()).flatMap((group) => {
       const { keyspace: owner, start = 0 } = parseShardName(group.name) ?? {};

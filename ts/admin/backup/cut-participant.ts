@@ -8,7 +8,6 @@ import type { Host } from "../../replica/host/host.ts";
 import { readStoredTransactions } from "../../shard/format/transactions.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Pause } from "../../shard/leader/transactions/pauses.ts";
-import { isShard } from "../../shard/protocol/hosted-shard.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
 
@@ -164,8 +163,8 @@ export class CutParticipant {
         ? transactions.pause(CUT_PAUSE_MS)
         : transactions.pauseForRemoval(CUT_PAUSE_MS);
     }
-    // A legacy shard has no transactions. A shard without its module runs none, but may have
-    // intents from before, and the module may be bound at any time. It must stay removable.
+    // A shard without its module runs no transactions, but may have intents from before,
+    // and the module may be bound at any time. It must stay removable.
     const before = engine.shardInfo(group);
     const { intents } = readStoredTransactions(engine.describeTransactions(group));
     return {
@@ -176,9 +175,7 @@ export class CutParticipant {
   }
 
   private rangeOf(group: number): HashRange {
-    const { host, engine } = this.context;
-    const machine = host.replica(group)?.machine;
-    const range = engine.shardInfo(group) ?? (isShard(machine) ? machine.range : undefined);
+    const range = this.context.engine.shardInfo(group);
     return { start: range?.start ?? 0, end: range?.end ?? 0 };
   }
 

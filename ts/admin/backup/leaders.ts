@@ -1,6 +1,8 @@
 /** Finds the leaders that a backup reads from, and describes their scans. */
 
 import { RaftKVError } from "../../base/errors.ts";
+import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
+import { keyspaceOfShardName } from "../../cluster/directory/state.ts";
 import { groupById, holdersOf } from "../../cluster/placement/state.ts";
 import type { OpenedRange } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
@@ -9,11 +11,15 @@ import type { OpenedScan } from "./scans.ts";
 /**
  * Returns a shard's leader, or 0 if there is none. `ports.leader` omits leaders that lack the code,
  * so this also queries the replicas.
+ *
+ * @throws `SHARD_TRANSITION_TIMEOUT` for a legacy shard.
  */
 export async function leaderOf(
   ports: AdminPorts,
   { name, group }: { readonly name: string; readonly group: number },
 ): Promise<number> {
+  if (group === CONVERTING_GROUP)
+    throw conversionError({ keyspace: `${keyspaceOfShardName(name)}` });
   // A recovered fleet may have reused the group ID.
   if (groupById(ports.fleet(), group)?.name !== name) return 0;
   const leader = await ports.leader(group);

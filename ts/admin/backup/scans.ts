@@ -22,8 +22,8 @@ import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
 import type { Replica, SelfIdentity } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
-import { type BackupScan, isShard } from "../../shard/protocol/hosted-shard.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { hasLargeChunk, tooLargeForCaller } from "../backup-file/format.ts";
 import type { ChunkBatch, EntryChunk } from "../backup-file/ports.ts";
@@ -48,8 +48,8 @@ export interface OpenedScan {
   readonly index: number;
   /** Upper bound on the number of keys. */
   readonly keys: number;
-  /** Whether entries come in hash order. Legacy shards omit this. */
-  readonly isSorted?: boolean;
+  /** Entries come in hash order. An export by 0.4.0 resumes only if this is set. */
+  readonly isSorted: true;
   /** Unix time in milliseconds. */
   readonly at: number;
 }
@@ -63,8 +63,8 @@ export interface PinRequest extends HashRange {
 interface Range {
   readonly shard: string;
   readonly index: number;
-  readonly entries: BackupScan;
-  /** False once the replica is found damaged, or the frozen state is gone with the replica. */
+  readonly entries: BackupReader;
+  /** False once the replica is found damaged. */
   isSound(): boolean;
 }
 
@@ -216,18 +216,15 @@ export class BackupScans {
     this.backups.set(backup.id, backup);
     backup.scans.add(reading);
     this.postponeExpiry(backup);
-    const isSorted = range.entries instanceof BackupReader;
-    return { reading, start, end, keys, isSorted, index: range.index, at: Date.now() };
+    return { reading, start, end, keys, isSorted: true, index: range.index, at: Date.now() };
   }
 
   private rangeOf(replica: Replica, from: number): Range {
-    const { group, name, machine, applied } = replica;
-    if (!replica.whole || !isShard(machine)) throw notLeader();
+    const { name, machine, applied } = replica;
+    if (!replica.whole || !(machine instanceof NativeShard)) throw notLeader();
     const { quarantines } = replica;
-    // A native shard's frozen state outlives a replica that is moved or merged away.
-    const isSound = () =>
-      replica.quarantines === quarantines &&
-      (replica.native !== null || (this.host.replica(group) === replica && replica.whole));
+    // The frozen state outlives a replica that is moved or merged away.
+    const isSound = () => replica.quarantines === quarantines;
     const entries = machine.ownedEntries(from);
     if (entries instanceof Refusal) throw new RaftKVError("SHARD_BUSY", entries.message);
     return { shard: name, index: applied, entries, isSound };

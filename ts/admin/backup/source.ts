@@ -5,6 +5,7 @@ import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import { shardName } from "../../cluster/directory/state.ts";
+import { routedShards } from "../../cluster/groups/availability.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import {
   type BackupSource,
@@ -66,7 +67,7 @@ export class ClusterSource implements BackupSource {
     const deadline = new Deadline(BACKUP_OWNER_WAIT_MS);
     for (;;) {
       ports.checkFollows();
-      const { shards } = findRegistered(ports, keyspace, "backup");
+      const shards = routedShards(findRegistered(ports, keyspace, "backup"));
       const shard = shards.find((known) => known.start <= from && from < known.end);
       const name = shard?.start === from ? shard.name : shardName(keyspace.name, from);
       try {

@@ -9,9 +9,11 @@ import {
   BACKUP_PIECE_BYTES,
   PLACED_ENTRY_BYTES_MAX,
 } from "../../base/limits.ts";
+import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
+import { routedShards } from "../../cluster/groups/availability.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import {
@@ -193,7 +195,9 @@ export class ClusterTarget implements RestoreTarget {
     let left = this.hashEntries(keyspace, entries, skipped);
     for (;;) {
       let failure: unknown;
-      const batches = batchByOwner(left, findRegistered(ports, keyspace, "restore").shards);
+      const shards = routedShards(findRegistered(ports, keyspace, "restore"));
+      const serving = shards.filter(({ group }) => group !== CONVERTING_GROUP);
+      const batches = batchByOwner(left, serving);
       left = batches.unowned;
       const work = batches.list.map(async ({ group, entries }) => {
         try {
@@ -209,7 +213,10 @@ export class ClusterTarget implements RestoreTarget {
       if (failure !== undefined) throw failure;
       if (left.length === 0 || (total.differing > 0 && !overwrite)) return total;
       ports.checkFollows();
-      if (deadline.isOver()) throw noOwner(keyspace.name);
+      if (deadline.isOver())
+        throw serving.length < shards.length
+          ? conversionError({ keyspace: keyspace.name })
+          : noOwner(keyspace.name);
       await pause(BACKUP_OWNER_POLL_MS);
       this.signal?.throwIfAborted();
     }

@@ -210,7 +210,7 @@ function sharesKey(chunk: ImportChunk, earlier: ImportChunk): boolean {
 
 function cannotKeep(keyspace: string, key: string): RaftKVError {
   const message =
-    `the key ${key} of keyspace ${keyspace} exists with another value. Nodes of an older release ` +
-    "and keyspaces in the legacy format cannot skip such keys: finish the upgrade, or use --overwrite";
+    `the key ${key} of keyspace ${keyspace} exists with another value. A node that runs 0.4.0 ` +
+    "cannot skip such keys in a legacy keyspace: finish the upgrade, or use --overwrite";
   return new RaftKVError("RESTORE_CONFLICT", message, { keyspace, outcome: "unknown" });
 }

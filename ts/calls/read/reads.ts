@@ -9,7 +9,9 @@ import {
   type CallSettings,
   type CallTarget,
   type ClientContext,
+  CONVERTING_GROUP,
   callError,
+  conversionError,
   DEFAULT_CALL,
   overloadError,
   refuse,
@@ -413,6 +415,7 @@ export class Reads {
     if (overrun !== undefined && miss === "no answer" && group !== null)
       this.calls.windows.group(group, call).delayLimit.shorten(overrun, now);
     if (call.signal?.aborted) return callError("ABORTED", "not applied", target);
+    if (group === CONVERTING_GROUP) return conversionError(target);
     return missError(miss, target, group !== null && this.context.isRuined?.(group));
   }
 

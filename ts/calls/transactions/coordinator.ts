@@ -13,7 +13,14 @@ import type {
   PrepareRequest,
   TransactionReply,
 } from "../../shard/protocol/transaction-messages.ts";
-import { type CallTarget, callError, commandError, queryError, withOutcome } from "../call.ts";
+import {
+  type CallTarget,
+  CONVERTING_GROUP,
+  callError,
+  commandError,
+  queryError,
+  withOutcome,
+} from "../call.ts";
 import type { CommandSender } from "../write/commands.ts";
 import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
 import { bytesOf, type Commit, inLockOrder, type PlannedKey } from "./plan.ts";
@@ -82,7 +89,7 @@ export class Coordinator implements Committer {
     const target = targetOf([key]);
     const bytes = operations.reduce((sum, [, { length }]) => sum + length, key.bytes);
     for (;;) {
-      const [shard] = this.shardsOf([key]) ?? [];
+      const [shard] = this.shardsOf([key], limit) ?? [];
       const request = { type: "dryRun", keys: [key.toPlan(operations)] } as const;
       const sent =
         shard && this.router.send(shard.group, { ...request, ...turn?.turnAt(shard.group) }, bytes);
@@ -110,7 +117,7 @@ export class Coordinator implements Committer {
     keys: readonly PlannedKey[],
     limit: TimeLimit,
   ): Promise<Reservation | AttemptFailure> {
-    const shards = this.shardsOf(inLockOrder(keys));
+    const shards = this.shardsOf(inLockOrder(keys), limit);
     if (shards === null) return "unavailable";
     const turn = new Reservation(this.router, this.uniqueNumber());
     let isComplete = false;
@@ -148,7 +155,7 @@ export class Coordinator implements Committer {
    * each had its version from its read until now, and they had them together in between.
    */
   async validate(keys: readonly PlannedKey[], limit: TimeLimit): Promise<AttemptFailure | null> {
-    const shards = this.shardsOf(inLockOrder(keys));
+    const shards = this.shardsOf(inLockOrder(keys), limit);
     if (shards === null) return "unavailable";
     const request = this.uniqueNumber();
     const checks = shards.map(async ({ group, keys: own }) => {
@@ -172,7 +179,7 @@ export class Coordinator implements Committer {
     let attempt: Attempt | undefined;
     try {
       limit.check();
-      const participants = this.shardsOf(inLockOrder(commit.keys));
+      const participants = this.shardsOf(inLockOrder(commit.keys), limit);
       const homeShard = participants?.pop();
       if (participants === null || homeShard === undefined) return "unavailable";
       attempt = new Attempt(this.client, homeShard.keys.at(-1) as PlannedKey, commit, turn);
@@ -205,12 +212,14 @@ export class Coordinator implements Committer {
   }
 
   /** Groups keys that are in lock order. Returns `null` if a route is missing. */
-  private shardsOf(keys: readonly PlannedKey[]): ShardKeys[] | null {
+  private shardsOf(keys: readonly PlannedKey[], limit?: TimeLimit): ShardKeys[] | null {
     this.context.checkOpen();
     const shards: ShardKeys[] = [];
+    limit?.awaitConversion(undefined);
     for (const key of keys) {
       const group = this.router.ownerOf(key.route, key.hash);
-      if (group === null) {
+      if (group === CONVERTING_GROUP) limit?.awaitConversion(targetOf([key]));
+      if (group === null || group === CONVERTING_GROUP) {
         this.checkCallable([key]);
         key.failedGroup = -1;
         return null;

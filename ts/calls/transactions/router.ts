@@ -40,13 +40,6 @@ const MALFORMED: TransactionReply = {
   message: "malformed transaction request",
 };
 
-const LEGACY: TransactionReply = {
-  type: "rejected",
-  code: "UPGRADE_REQUIRED",
-  message:
-    "a keyspace of the transaction still has the format of an older raft-kv. It migrates automatically once a node has opened it; try again then",
-};
-
 /** One attempt per call: finding another leader or owner is up to the caller. */
 export class TransactionRouter implements TransactionPeers {
   readonly metrics: TransactionMetrics = new TransactionMetrics();
@@ -123,7 +116,7 @@ export class TransactionRouter implements TransactionPeers {
       return { type: "elsewhere", leader: replica.leader === this.self.node ? 0 : replica.leader };
     }
     const shard = replica.machine;
-    if (!(shard instanceof NativeShard)) return LEGACY;
+    if (!(shard instanceof NativeShard)) return ELSEWHERE;
     try {
       if (!features.hasTransactions()) await features.enableTransactions();
       // A failure or a dry run is answered from the keys' values, without the log.

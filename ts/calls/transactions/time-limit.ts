@@ -3,7 +3,13 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
 import { ENDED, pause, within } from "../../base/flow/deadline.ts";
-import { type CallTarget, callError, type Outcome, overloadError } from "../call.ts";
+import {
+  type CallTarget,
+  callError,
+  conversionError,
+  type Outcome,
+  overloadError,
+} from "../call.ts";
 import type { AttemptFailure } from "./metrics.ts";
 
 const BACKOFF = new Backoff(2, 100);
@@ -19,6 +25,7 @@ export class TimeLimit {
   private readonly until: number;
   private readonly signal: AbortSignal | undefined;
   private lastFailure: AttemptFailure | undefined;
+  private converting: CallTarget | undefined;
   private waitingSince: number;
   /** The limits that this one stands for. */
   private members: readonly TimeLimit[] = [];
@@ -76,6 +83,12 @@ export class TimeLimit {
     for (const member of this.members) member.note(failure);
   }
 
+  /** Records the keyspace, if any, whose conversion the latest attempt has to wait for. */
+  awaitConversion(target: CallTarget | undefined): void {
+    this.converting = target;
+    for (const member of this.members) member.awaitConversion(target);
+  }
+
   /** Records a failed attempt, and waits before the next unless that will queue for its locks. */
   async backOff(failure: AttemptFailure, outcome: Outcome = "not applied"): Promise<void> {
     this.note(failure);
@@ -86,6 +99,7 @@ export class TimeLimit {
 
   private error(outcome: Outcome, target: CallTarget): RaftKVError {
     if (this.signal?.aborted) return callError("ABORTED", outcome, target);
+    if (this.converting !== undefined) return conversionError(this.converting, outcome);
     switch (this.lastFailure) {
       case "unavailable":
         return callError("NO_LEADER", outcome, target);

@@ -12,8 +12,10 @@ import { isFinal } from "../../replica/machine/sessions.ts";
 import { currentStampIn, needsUpgrade } from "../../shard/protocol/refusals.ts";
 import {
   type ClientContext,
+  CONVERTING_GROUP,
   callError,
   commandError,
+  conversionError,
   DEFAULT_CALL_MS,
   overloadError,
   rejected,
@@ -225,7 +227,9 @@ export class RetryPolicy {
   ): void {
     const group = code === "NO_LEADER" ? this.pending.destination(state) : null;
     const reason = group !== null && this.context.isRuined?.(group) ? "DATA_CORRUPTED" : code;
-    this.withdraw(state, callError(reason, outcome, this.context.target(state.home)));
+    const target = this.context.target(state.home);
+    if (group === CONVERTING_GROUP) this.withdraw(state, conversionError(target, outcome));
+    else this.withdraw(state, callError(reason, outcome, target));
   }
 
   /** Rejects a request that has queued for longer than its overloaded shard allows. */

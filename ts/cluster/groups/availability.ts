@@ -1,9 +1,10 @@
 /** Detects groups that cannot serve requests, so that calls fail fast. */
 
 import { RaftKVError } from "../../base/errors.ts";
-import { callError } from "../../calls/call.ts";
+import { CONVERTING_GROUP, callError } from "../../calls/call.ts";
 import type { Reads } from "../../calls/read/reads.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
+import { type DirectoryShard, isLegacyShard, type KeyspaceEntry } from "../directory/state.ts";
 import { type FleetGroup, isNativeGroup } from "../placement/group.ts";
 import {
   type FleetState,
@@ -21,6 +22,13 @@ export interface AvailabilityContext {
   readonly engine: Pick<NativeEngine, "damaged">;
   readonly groups: Pick<LocalGroups, "isBound" | "failures">;
   readonly reads: Pick<Reads, "isElsewhere">;
+}
+
+/** A keyspace's shards as calls see them: a legacy shard's group is `CONVERTING_GROUP`. */
+export function routedShards(keyspace: KeyspaceEntry): DirectoryShard[] {
+  return keyspace.shards.map((shard) =>
+    isLegacyShard(keyspace, shard) ? { ...shard, group: CONVERTING_GROUP } : shard,
+  );
 }
 
 /** The error for a group that was removed or whose module is not bound, otherwise `undefined`. */

@@ -180,7 +180,7 @@ export class RaftKVFunctions {
    * @param name - The keyspace, which need not exist yet.
    * @param module - The commands and queries on one key's value.
    * @param hook - Callbacks that run on a shard's leader, or `null`.
-   * @param options - Only `checkDeterminism`, `expiry` and `localReads` apply.
+   * @param options - Only `expiry` and `localReads` apply.
    * @returns A typed handle to the keyspace.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE` or `INVALID_OPTION`.
    */
@@ -602,9 +602,9 @@ export class RaftKVFunctions {
     former: "replaced" | "stays" = "replaced",
   ): Promise<void> {
     const keyspaces = this.endpoint.member().keyspaces();
-    const { checkDeterminism: isChecked = false, expiry = null, localReads } = options ?? {};
+    const { expiry = null, localReads } = options ?? {};
     if (localReads === true) checkModuleVersion(module as ValuePerKey);
     const code = { module: module as ValuePerKey, hook: hook as LeaderHook | null };
-    await keyspaces.bind(name, { ...code, isChecked, expiry, localReads }, former);
+    await keyspaces.bind(name, { ...code, expiry, localReads }, former);
   }
 }

@@ -35,7 +35,6 @@ export class ClientKeyspaces extends KeyspaceAccess {
   async open(request: OpenRequest, module: ValuePerKey): Promise<void> {
     const { ordered } = request.options;
     await this.askMember(request, OPEN_TIMEOUT_MS);
-    this.checkNative(request.name);
     this.useModule(request.name, module);
     if (ordered) await this.waitUntilIndexed(request.name);
   }
@@ -69,7 +68,6 @@ export class ClientKeyspaces extends KeyspaceAccess {
       if (this.routes.mismatch !== undefined) throw this.routes.mismatch;
       return;
     }
-    this.checkNative(keyspace);
     const wasOpened = this.keyspaces.get(keyspace).module !== undefined;
     if (wasOpened || isBoundAnywhere(core.fleet, keyspaceModule(keyspace))) return;
     core.reads.missed();
@@ -92,20 +90,7 @@ export class ClientKeyspaces extends KeyspaceAccess {
    */
   private useModule(name: string, module: ValuePerKey): void {
     const localReads = this.keyspaces.holdsLeases && hasValidVersion(module);
-    this.keyspaces
-      .get(name)
-      .rebind({ module, hook: null, isChecked: false, expiry: null, localReads });
-  }
-
-  /** Legacy shards cannot guarantee exactly-once commands for clients. */
-  private checkNative(keyspace: string): void {
-    const { settings, shards } = this.requireEntry(keyspace);
-    if (settings.isKept === true && !shards.some(({ isToConvert }) => isToConvert)) return;
-    this.core.reads.missed();
-    const message =
-      `keyspace ${keyspace} uses the legacy format, which clients cannot use. It migrates ` +
-      "automatically once a member has opened it";
-    throw new RaftKVError("SHARD_BUSY", message, { keyspace, outcome: "not applied" });
+    this.keyspaces.get(name).rebind({ module, hook: null, expiry: null, localReads });
   }
 
   /** Sends an idempotent request, and updates the routes to include its effect. */

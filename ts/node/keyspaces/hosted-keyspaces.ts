@@ -49,7 +49,7 @@ export class HostedKeyspaces {
       throw new RaftKVError("INVALID_MODULE", message, { keyspace: name });
     }
     const former = this.keyspaces.get(name).predatesRemoval ? "replaced" : "stays";
-    await this.keyspaces.bind(name, { module, hook: null, isChecked: false, expiry: null }, former);
+    await this.keyspaces.bind(name, { module, hook: null, expiry: null }, former);
   }
 
   private failed(name: string, error: unknown): void {

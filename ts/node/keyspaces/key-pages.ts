@@ -5,7 +5,14 @@ import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { KEYS_PAGE } from "../../base/limits.ts";
-import { type CallSettings, callError, OWN_CALL, queryError } from "../../calls/call.ts";
+import {
+  type CallSettings,
+  CONVERTING_GROUP,
+  callError,
+  conversionError,
+  OWN_CALL,
+  queryError,
+} from "../../calls/call.ts";
 import { type Miss, missError, ReadAttempts } from "../../calls/read/remote-reads.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
@@ -18,16 +25,11 @@ import type { Core } from "../core/core.ts";
 export const KEYS_PAGE_MS = 3;
 /** Largest page of a key scan, in keys. */
 export const KEYS_PAGE_MAX = 8000;
-/** Approximate size limit for a page of a key scan. */
-const KEYS_PAGE_BYTES: number = 1024 * 1024;
 
 /** Retry delay for locating a shard that moved. */
 const SHARD_POLL_MS = 2;
 /** Timeout for a page whose shard is moving or has no leader. */
 const PAGE_WAIT_MS = 10_000;
-
-/** A page of keys with its encoded size. */
-type Page = KeysReply & { readonly bytes: number };
 
 /**
  * Reads keys in hash order from their current owners. Returns `undefined` for a removed keyspace.
@@ -66,27 +68,25 @@ export class KeyPages {
    * Yields the pages that cover a range. Each page waits for an event-loop turn on two nodes, so
    * pages grow when those loops are busy.
    */
-  async *pages(keyspace: KeyspaceEntry, range: HashRange): AsyncGenerator<Page | undefined> {
+  async *pages(keyspace: KeyspaceEntry, range: HashRange): AsyncGenerator<KeysReply | undefined> {
     for (let [from, limit] = [range.start, KEYS_PAGE]; from < range.end; ) {
       const begun = performance.now();
       const page = await this.from(keyspace, from, limit);
       const slowness = (performance.now() - begun) / KEYS_PAGE_MS;
       yield page;
       if (page === undefined) return;
-      // Legacy shards limit a page only by count, not by size.
-      const fit = (page.keys.length * KEYS_PAGE_BYTES) / page.bytes;
-      limit = Math.max(KEYS_PAGE, Math.floor(Math.min(KEYS_PAGE * slowness, fit, KEYS_PAGE_MAX)));
+      limit = Math.max(KEYS_PAGE, Math.floor(Math.min(KEYS_PAGE * slowness, KEYS_PAGE_MAX)));
       from = page.next;
     }
   }
 
   /** Reads about `limit` keys from one shard, starting at hash `from`. */
-  async from(keyspace: KeyspaceEntry, from: number, limit: number): Promise<Page | undefined> {
+  async from(keyspace: KeyspaceEntry, from: number, limit: number): Promise<KeysReply | undefined> {
     // Local pages resolve immediately and would starve the event loop.
     await scheduler.yieldIfDue();
     const request = encodeValue(shardRead.keys(from, limit));
     const reply = await this.readOwner(keyspace, from, request, OWN_CALL, PAGE_WAIT_MS);
-    return reply && { bytes: reply.length, ...(decodeValue(reply) as KeysReply) };
+    return reply && (decodeValue(reply) as KeysReply);
   }
 
   /** Sends a read to the shard that owns a hash, following moves. Returns the encoded reply. */
@@ -135,6 +135,7 @@ export class KeyPages {
       const isUnrecoverable = group !== null && isBeyondRepair(core, group);
       if (left < 0 || isUnrecoverable) {
         attempts.giveUp();
+        if (group === CONVERTING_GROUP) throw conversionError(target);
         if (miss !== undefined) throw missError(miss, target, isUnrecoverable);
         throw callError("SHARD_TRANSITION_TIMEOUT", "not applied", target);
       }

@@ -39,7 +39,7 @@ import type { TransferEvent, WorkflowEvent } from "../../cluster/resharding/port
 import { StatisticsReporter } from "../../cluster/resharding/reporter.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
-import type { HostedShard } from "../../shard/protocol/hosted-shard.ts";
+import { isShard } from "../../shard/protocol/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
 import { plannerPorts } from "../wiring/planner-ports.ts";
@@ -175,7 +175,7 @@ export class KeyspaceService extends KeyspaceAccess {
       settings: {
         replicas: options.replicas ?? REPLICAS_DEFAULT,
         ...own,
-        isKept: this.ports.keepsShards(),
+        isKept: true,
         ...labels,
         ...(options.ordered && { ordered: true }),
       },
@@ -191,12 +191,7 @@ export class KeyspaceService extends KeyspaceAccess {
 
   /** Has the shards of a keyspace build and keep an ordered index. @throws `UPGRADE_REQUIRED` */
   async order(name: string): Promise<void> {
-    const { settings, shards } = this.requireEntry(name);
-    if (settings.ordered) return;
-    if (settings.isKept !== true || shards.some(({ isToConvert }) => isToConvert)) {
-      const message = `keyspace ${name} uses the legacy format, which has no ordered index. It migrates automatically: open it with { ordered: true } afterwards`;
-      throw new RaftKVError("UPGRADE_REQUIRED", message, { keyspace: name });
-    }
+    if (this.requireEntry(name).settings.ordered) return;
     await this.directory({ type: "setKeyspaceOptions", name, options: { ordered: true } });
   }
 
@@ -245,7 +240,11 @@ export class KeyspaceService extends KeyspaceAccess {
       if (deadline.isOver()) throw callError("NO_LEADER", "not applied", { keyspace: name });
       await pause(DIRECTORY_POLL_MS);
     }
-    await waitUntilServing(this.core, () => this.requireEntry(name));
+    await waitUntilServing(
+      this.core,
+      () => this.requireEntry(name),
+      () => this.ports.directory(),
+    );
   }
 
   /** Removes a keyspace once its transactions have finished. Its groups go in the background. */
@@ -316,7 +315,8 @@ export class KeyspaceService extends KeyspaceAccess {
     status: SurveyedShard | undefined,
   ): ShardInformation {
     const { name, start, end, group, statistics } = shard;
-    const machine = this.core.host.replica(group)?.machine as HostedShard | undefined;
+    const local = this.core.host.replica(group)?.machine;
+    const machine = isShard(local) ? local : undefined;
     const counted = status ?? machine?.statistics();
     const members = status?.voters ?? this.core.fleet.groups.get(name)?.members ?? [];
     return {

@@ -12,12 +12,11 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { DeferredCleanup } from "../../replica/host/cleanup.ts";
 import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
-import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { NativeShard } from "../../shard/leader/native-shard.ts";
 import { KeyspaceFollowers } from "../../shard/leader/read/local-reads.ts";
 import type { Expiry } from "../../shard/module/expiry.ts";
 import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
 import { findEntry, type KeyIndex } from "../../shard/protocol/entry.ts";
-import type { HostedShard } from "../../shard/protocol/hosted-shard.ts";
 import type { Core } from "../core/core.ts";
 import { heapOf } from "../wiring/shard-context.ts";
 
@@ -25,8 +24,6 @@ import { heapOf } from "../wiring/shard-context.ts";
 export interface BoundCode {
   readonly module: ValuePerKey;
   readonly hook: LeaderHook | null;
-  /** Whether commands run twice to check that they are deterministic. */
-  readonly isChecked: boolean;
   /** The default TTL. */
   readonly expiry: Expiry | null;
   /** Whether followers and clients may answer queries. If absent, the module decides. */
@@ -48,10 +45,10 @@ export class LocalKeyspace implements KeyspaceReplica {
   readonly index: KeyIndex = new Map();
   readonly followers: KeyspaceFollowers = new KeyspaceFollowers();
   /** Machines of this node's shards, by group. */
-  readonly shards = new Map<number, HostedShard>();
+  readonly shards = new Map<number, NativeShard>();
   readonly queries: Queries;
-  /** Whether this node has hosted a native shard of the keyspace. */
-  private hasNativeShard = false;
+  /** Whether this node has hosted a shard of the keyspace. */
+  private hasShard = false;
   number = -1;
   /** The number that it had before it was last removed. */
   formerNumber = -1;
@@ -61,7 +58,6 @@ export class LocalKeyspace implements KeyspaceReplica {
   hook: LeaderHook | undefined;
   /** See `ShardObserver`. */
   hookCallsInFlight = new Map<unknown, Promise<unknown>>();
-  isChecked = false;
   expiry: Expiry | null = null;
   private localReads: boolean | undefined;
   /** Identifies how the bound code answers queries; `null` if only leaders may answer. */
@@ -149,11 +145,11 @@ export class LocalKeyspace implements KeyspaceReplica {
   }
 
   /** Registers a shard's state machine, replacing any previous one. */
-  add(shard: HostedShard): void {
+  add(shard: NativeShard): void {
     this.retire(shard.group);
     this.shards.set(shard.group, shard);
     shard.isListed = this.listed.has(shard.group);
-    this.hasNativeShard ||= shard instanceof NativeShard;
+    this.hasShard = true;
   }
 
   /** The keyspace that has this process's replicas: this one, or its twin on the local member. */
@@ -162,28 +158,27 @@ export class LocalKeyspace implements KeyspaceReplica {
     return twin?.number === this.number ? twin : this;
   }
 
-  /** Looks up a cached key of a locally led native shard. */
+  /** Looks up a cached key of a locally led shard. */
   cachedKey(key: unknown): CachedKey | undefined {
-    const { hasNativeShard, index } = this.hosted;
-    if (!hasNativeShard || !this.hasFastPath) return undefined;
-    const found = findEntry(index, keyIdentity(key as Key));
+    const { hosted } = this;
+    if (!hosted.hasShard || !this.hasFastPath) return undefined;
+    const found = findEntry(hosted.index, keyIdentity(key as Key));
     if (!(found instanceof CachedKey)) return undefined;
     found.isInUse = true;
     return found;
   }
 
-  /** Caches a key of a locally led native shard. Otherwise returns its hash, if it was computed. */
+  /** Caches a key of a locally led shard. Otherwise returns its hash, if it was computed. */
   useKey(key: unknown): CachedKey | KeyHash | undefined {
-    const { hasNativeShard, engine, shards } = this.hosted;
-    if (!hasNativeShard || !this.hasFastPath) return undefined;
+    const { hasShard, engine, shards } = this.hosted;
+    if (!hasShard || !this.hasFastPath) return undefined;
     const { writer, number } = this;
     writer.reset();
     writeKey(writer, key);
     const encoded = writer.bytes.subarray(0, writer.length);
     const place = engine.hashKey(number, encoded);
     if (place?.group == null) return undefined;
-    const shard = shards.get(place.group);
-    return (shard instanceof NativeShard && shard.use(encoded, place)) || place;
+    return shards.get(place.group)?.use(encoded, place) ?? place;
   }
 
   get valueQuery(): string | undefined {
@@ -192,10 +187,10 @@ export class LocalKeyspace implements KeyspaceReplica {
 
   /** The current binding, unless the application has since removed the keyspace. */
   get code(): BoundCode | undefined {
-    const { module, hook = null, isChecked, expiry, localReads } = this;
+    const { module, hook = null, expiry, localReads } = this;
     return module === undefined || this.isOutdated
       ? undefined
-      : { module, hook, isChecked, expiry, localReads };
+      : { module, hook, expiry, localReads };
   }
 
   /** Whether a new binding takes effect. One that predates a removal yields even if it "stays". */
@@ -208,22 +203,20 @@ export class LocalKeyspace implements KeyspaceReplica {
    * Applies a binding and returns whether anything changed. Binding the same module alone keeps the
    * hook and options, because code that only needs a handle does that.
    */
-  rebind({ module, hook, isChecked, expiry, localReads }: BoundCode): boolean {
+  rebind({ module, hook, expiry, localReads }: BoundCode): boolean {
     this.predatesRemoval = false;
     const isSame = module === this.module && !this.isOutdated;
     const nextHook = hook ?? (isSame ? this.hook : undefined);
-    const nextChecked = isChecked || (isSame && this.isChecked);
     const nextExpiry = expiry ?? (isSame ? this.expiry : null);
     const nextLocalReads = localReads ?? (isSame ? this.localReads : undefined);
     const isOther =
       nextHook !== this.hook || nextExpiry !== this.expiry || nextLocalReads !== this.localReads;
-    if (isSame && !isOther && nextChecked === this.isChecked) return false;
+    if (isSame && !isOther) return false;
     this.expiry = nextExpiry;
     this.localReads = nextLocalReads;
     this.module = module;
     this.checks = callChecks(module);
     this.hook = nextHook;
-    this.isChecked = nextChecked;
     this.isOutdated = false;
     this.readVersion = readVersionOf(this.code as BoundCode);
     const { name: keyspace, readVersion: version } = this;

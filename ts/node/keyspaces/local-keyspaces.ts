@@ -13,6 +13,7 @@ import {
   HASH_SPACE,
   type KeyspaceEntry,
 } from "../../cluster/directory/state.ts";
+import { routedShards } from "../../cluster/groups/availability.ts";
 import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
 import { isBoundAnywhere } from "../../cluster/placement/state.ts";
 import { fingerprintOf } from "../../config/options/fingerprint.ts";
@@ -21,14 +22,11 @@ import type { NativeShardSettings } from "../../replica/addon/shard-descriptor.t
 import { KnownState, type StateVersion } from "../../replica/host/known-state.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 import { DataMachine, type StateImage } from "../../replica/machine/data-machine.ts";
+import type { StateMachine } from "../../replica/machine/machine.ts";
 import type { Sessions } from "../../replica/machine/sessions.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { FollowerReadCounts } from "../../shard/leader/read/local-reads.ts";
 import { LegacyShard } from "../../shard/legacy/index.ts";
-import { describeKey } from "../../shard/module/describe.ts";
-import { DeterminismCheck } from "../../shard/module/determinism.ts";
-import { queryContext } from "../../shard/module/query.ts";
-import { type HostedShard, isShard } from "../../shard/protocol/hosted-shard.ts";
 import { NativeGroup } from "../consensus-groups/native-group.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspacesPort, QueryTotals } from "../core/ports.ts";
@@ -78,7 +76,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   /** Directory entries already processed. Entries are immutable, so identity detects changes. */
   private readonly followed = new WeakSet<KeyspaceEntry>();
   /** Called after commands were applied to a shard of this node, with the shard's name. */
-  onShardApplied: ((shard: HostedShard, name: string) => void) | undefined;
+  onShardApplied: ((shard: NativeShard, name: string) => void) | undefined;
   /** Called when the directory's state changed. */
   onDirectoryChange: (() => void) | undefined;
   /** Called when this node gains or loses leadership of the directory. */
@@ -205,7 +203,6 @@ export class LocalKeyspaces implements KeyspacesPort {
   private endReadLeases(keyspace: LocalKeyspace): Promise<void> | undefined {
     let isWithdrawn = false;
     for (const shard of keyspace.shards.values()) {
-      if (!(shard instanceof NativeShard)) continue;
       const { localReads } = shard;
       if (localReads.version === null || localReads.version === keyspace.readVersion) continue;
       localReads.version = null;
@@ -320,7 +317,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   }
 
   /** All shards that this node hosts. */
-  *shards(): IterableIterator<{ keyspace: LocalKeyspace; shard: HostedShard; replica: Replica }> {
+  *shards(): IterableIterator<{ keyspace: LocalKeyspace; shard: NativeShard; replica: Replica }> {
     for (const keyspace of this.byName.values()) {
       for (const [group, shard] of keyspace.shards) {
         const replica = this.core.host.replica(group);
@@ -337,7 +334,7 @@ export class LocalKeyspaces implements KeyspacesPort {
       replica.onApplied = () => this.directoryChanged();
     }
     const shard = replica.machine;
-    if (isShard(shard))
+    if (shard instanceof NativeShard)
       replica.onApplied = () => {
         if (replica.leading) this.onShardApplied?.(shard, replica.name);
       };
@@ -346,8 +343,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   leaderChanged(replica: Replica): void {
     if (replica.name === DIRECTORY_NAME) this.onDirectoryLeader?.(replica.leading);
     const shard = replica.machine;
-    if (!isShard(shard)) return;
-    this.observe(replica, shard);
+    if (shard instanceof NativeShard) this.observe(replica, shard);
   }
 
   keyspaceOf(route: number): string | undefined {
@@ -402,10 +398,10 @@ export class LocalKeyspaces implements KeyspacesPort {
    * Whether another node will serve the keyspace. Shards move to a node that has the module; for a
    * newly registered keyspace, that node may not be known here yet.
    */
-  private mayBeServedRemotely({ name, settings, shards }: KeyspaceEntry): boolean {
+  private mayBeServedRemotely({ name, shards }: KeyspaceEntry): boolean {
     const { fleet } = this.core;
     if (fleet.nodes.size < 2) return false;
-    if (settings.isKept === true && isBoundAnywhere(fleet, keyspaceModule(name))) return true;
+    if (isBoundAnywhere(fleet, keyspaceModule(name))) return true;
     return shards.length === 0 || shards.some(({ group }) => group >= fleet.nextGroup);
   }
 
@@ -437,7 +433,9 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.core.lookups.metadataChanged();
   }
 
-  private updateRoutes({ name, number, shards }: KeyspaceEntry): void {
+  private updateRoutes(entry: KeyspaceEntry): void {
+    const { name, number } = entry;
+    const shards = routedShards(entry);
     const image = shards.map(({ start, group }) => `${start}:${group}`).join();
     this.configureShards(name);
     if (shards.length === 0 || this.routes.get(number) === image) return;
@@ -463,14 +461,14 @@ export class LocalKeyspaces implements KeyspacesPort {
       if (keyspace.name !== name || keyspace.isRemoved(shard.group)) continue;
       shard.replaceModule(module);
       shard.expiry = expiry;
-      if (shard instanceof NativeShard) shard.localReads.version = readVersion;
+      shard.localReads.version = readVersion;
       replica.allowReadLeases();
       this.observe(replica, shard);
     }
   }
 
-  /** Attaches the hook and determinism check to a shard while this node leads it. */
-  private observe(replica: Replica, shard: HostedShard): void {
+  /** Attaches the hook to a shard while this node leads it. */
+  private observe(replica: Replica, shard: NativeShard): void {
     const keyspace = this.byName.get(shard.keyspace);
     const { groupHooks } = this.core;
     const hook = groupHooks.shouldCallCommandHooks(replica)
@@ -478,31 +476,11 @@ export class LocalKeyspaces implements KeyspacesPort {
       : undefined;
     // An import runs beside live traffic, whose commands would fail once a held hook's backlog is full.
     const hold = this.directory?.keyspaces.get(shard.keyspace)?.settings.hold;
-    const isHeld = shard instanceof NativeShard && hold?.by === "restore";
+    const isHeld = hold?.by === "restore";
     const observer =
       keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core, isHeld) : null;
     shard.observer = observer;
-    const report = (key: unknown, parts: string) => {
-      const where = { keyspace: shard.keyspace, shard: replica.name };
-      const message =
-        `The command of keyspace ${JSON.stringify(shard.keyspace)} on key ${describeKey(key)} produced ` +
-        `different outcomes when run twice on equal input: ${parts}. It must be pure until the ` +
-        "keyspace has migrated: take time and randomness from its last argument (now, random()), " +
-        "and keep all other state in the value.";
-      this.core.emitWarning(new RaftKVError("NOT_DETERMINISTIC", message, where));
-    };
-    const checked = replica.leading && keyspace?.isChecked ? keyspace.module : undefined;
-    shard.check =
-      checked === undefined ? null : new DeterminismCheck(shard.keyspace, checked, report);
     groupHooks.follow(replica, observer);
-  }
-
-  /** Only a warning: a legacy shard cannot reject a command that is already in its log. */
-  private warnTtlIgnored(keyspace: string): void {
-    const message =
-      `keyspace ${JSON.stringify(keyspace)} uses the legacy format: TTLs (context.endsAt, expiry) are ignored ` +
-      "and values do not expire. It migrates automatically once a node has opened it";
-    this.core.emitWarning(new RaftKVError("INVALID_MODULE", message, { keyspace }));
   }
 
   /** Passes a keyspace's policy and settings to its local shards. */
@@ -512,7 +490,6 @@ export class LocalKeyspaces implements KeyspacesPort {
     if (heldSince !== null) this.holds.watch();
     for (const shard of this.byName.get(name)?.shards.values() ?? []) {
       shard.loadPerQueryToMissingKey = policy?.loadPerQueryToMissingKey ?? 0;
-      if (!(shard instanceof NativeShard)) continue;
       if (settings?.ordered) shard.indexBuilder.enable();
       if (shard.heldSince === heldSince) continue;
       shard.hold(heldSince);
@@ -529,26 +506,21 @@ export class LocalKeyspaces implements KeyspacesPort {
     if (keyspace.number >= 0) this.byNumber.set(keyspace.number, keyspace);
   }
 
-  private buildShard(keyspace: LocalKeyspace, group: HostedGroup, sessions: Sessions): HostedShard {
+  private buildShard(
+    keyspace: LocalKeyspace,
+    group: HostedGroup,
+    retained: Sessions,
+  ): StateMachine {
     const { module, name, index, followers } = keyspace;
     if (module === undefined) throw new Error(`no code is bound to ${name}`);
     const { range, kept } = group.settings as unknown as ShardSettings;
-    const common = { keyspace: name, group: group.id, module, index };
-    let shard: HostedShard;
-    if (kept === undefined) {
-      const machine = new LegacyShard({ ...common, range, retained: sessions });
-      machine.queryContext = queryContext(() => this.core.engine.timeOfDay());
-      machine.onTtlIgnored = () => this.warnTtlIgnored(name);
-      if (keyspace.expiry !== null) this.warnTtlIgnored(name);
-      shard = machine;
-    } else {
-      const place = createNodeContext(this.core, group.name, name);
-      const hashOf = (key: Uint8Array) =>
-        keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
-      const machine = new NativeShard({ ...common, followers, place, hashOf });
-      machine.localReads.version = keyspace.readVersion;
-      shard = machine;
-    }
+    const common = { keyspace: name, group: group.id, module };
+    if (kept === undefined) return new LegacyShard({ ...common, range, retained });
+    const place = createNodeContext(this.core, group.name, name);
+    const hashOf = (key: Uint8Array) =>
+      keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
+    const shard = new NativeShard({ ...common, index, followers, place, hashOf });
+    shard.localReads.version = keyspace.readVersion;
     shard.expiry = keyspace.expiry;
     keyspace.add(shard);
     this.configureShards(keyspace.name);

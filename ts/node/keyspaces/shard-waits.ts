@@ -8,12 +8,13 @@ import { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
-import { callError, OWN_CALL } from "../../calls/call.ts";
+import { callError, conversionError, OWN_CALL } from "../../calls/call.ts";
 import { ReadAttempts } from "../../calls/read/remote-reads.ts";
-import type {
-  DirectoryShard,
-  DirectoryState,
-  KeyspaceEntry,
+import {
+  type DirectoryShard,
+  type DirectoryState,
+  isLegacyShard,
+  type KeyspaceEntry,
 } from "../../cluster/directory/state.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
 import { isLost } from "../../cluster/placement/lost-nodes.ts";
@@ -31,7 +32,11 @@ const NEXT_SHARD_WAIT_MS = 5_000;
  * applied locally, since replaying a long log takes time. After the timeout, any serving shard is
  * enough: one lost shard must not stop applications from starting and serving the others.
  */
-export async function waitUntilServing(core: Core, current: () => KeyspaceEntry): Promise<void> {
+export async function waitUntilServing(
+  core: Core,
+  current: () => KeyspaceEntry,
+  directory: () => DirectoryState,
+): Promise<void> {
   const { reads, host } = core;
   const request = encodeValue(shardRead.status());
   const target = { keyspace: current().name };
@@ -50,7 +55,8 @@ export async function waitUntilServing(core: Core, current: () => KeyspaceEntry)
     });
     await Promise.all(attempts);
     const unresponsive = asked.filter(({ group }) => !serving.has(group));
-    if (entry.shards.length > 0 && unresponsive.length === 0) return;
+    if (entry.shards.length > 0 && unresponsive.length === 0)
+      return waitUntilConverted(core, current, directory);
     if (unresponsive.length > 0 && unresponsive.every(({ group }) => isBeyondRepair(core, group))) {
       // Each of these shards has already caused a warning.
       if (unresponsive.length < entry.shards.length) return;
@@ -74,6 +80,29 @@ export async function waitUntilServing(core: Core, current: () => KeyspaceEntry)
     // Poll less often with many shards, so as not to slow their startup.
     await pause(pollDelayMs(POLL_MS * unresponsive.length, since));
   }
+}
+
+/**
+ * Waits for the conversion of legacy shards, so that the application's first calls do not time out.
+ * The timeout restarts while a shard is copied for the first time. That copy ends or is aborted.
+ */
+async function waitUntilConverted(
+  core: Core,
+  current: () => KeyspaceEntry,
+  directory: () => DirectoryState,
+): Promise<void> {
+  const since = performance.now();
+  for (const deadline = new Deadline(GROUP_WAIT_MS_MAX); !deadline.isOver(); ) {
+    const entry = current();
+    const left = entry.shards.filter((shard) => isLegacyShard(entry, shard));
+    if (left.length === 0) return;
+    const isCopying = ({ lock, changedBy }: DirectoryShard) =>
+      changedBy !== "attempt" && lock !== null && directory().workflows.get(lock)?.step === "copy";
+    if (left.some(isCopying)) deadline.renew();
+    await pause(pollDelayMs(POLL_MS, since));
+    core.checkFollows();
+  }
+  core.emitWarning(conversionError({ keyspace: current().name }));
 }
 
 function noLeaderError({ fleet, nodeId }: Core, keyspace: string): RaftKVError {

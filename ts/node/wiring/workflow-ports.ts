@@ -33,7 +33,6 @@ import type {
 } from "../../cluster/resharding/ports.ts";
 import { FatalStepError } from "../../cluster/resharding/transfer.ts";
 import { schedule } from "../../cluster/timer.ts";
-import { useNativeShards } from "../../replica/addon/shard-descriptor.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
 import { isStep } from "../../shard/format/entry.ts";
@@ -107,10 +106,6 @@ export class NodeWorkflowPorts implements WorkflowPorts {
     const state = this.keyspaces.directory;
     if (state === undefined) throw new RaftKVError("NOT_ACTIVE", "the directory is not open");
     return state;
-  }
-
-  keepsShards(): boolean {
-    return useNativeShards();
   }
 
   async enableConvert(): Promise<boolean> {

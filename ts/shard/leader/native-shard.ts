@@ -25,7 +25,7 @@ import {
   type SessionId,
 } from "../../replica/machine/native-machine.ts";
 import { noLeader, type StepCommand } from "../format/entry.ts";
-import { alarmModule, type CommandCheck, CommandRunner } from "../module/command.ts";
+import { alarmModule, CommandRunner } from "../module/command.ts";
 import type { Expiry } from "../module/expiry.ts";
 import type { ValuePerKey } from "../module/module.ts";
 import type { ShardObserver } from "../module/observer.ts";
@@ -113,8 +113,6 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private readonly context = queryContext(() => this.now);
   expiry: Expiry | null = null;
   private currentObserver: ShardObserver | null = null;
-  /** Unused: commands on native shards need not be deterministic. */
-  check: CommandCheck | null = null;
   /** When the restore that holds the keyspace began, or `null`. */
   heldSince: number | null = null;
   /** The module as it was bound, and the variant of it that runs. */

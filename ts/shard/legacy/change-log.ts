@@ -1,5 +1,5 @@
 /** Tracks the changes to a range while it is being copied. */
-import type { ShardEntry } from "../protocol/entry.ts";
+import type { Entry } from "./hash-trie.ts";
 
 /** This many stale records are tolerated without compaction. */
 const STALE_RECORDS_SLACK = 1024;
@@ -14,7 +14,7 @@ export class ChangeLog {
   /** Entries with a higher version are in the log. */
   readonly since: number;
   private versions: number[] = [];
-  private entries: ShardEntry[] = [];
+  private entries: Entry[] = [];
   private distinct = 0;
   /** The number of logged entries that are currently tombstones. */
   tombstoneCount = 0;
@@ -24,7 +24,7 @@ export class ChangeLog {
   }
 
   /** Records a change. `before` is the entry's previous version. */
-  record(entry: ShardEntry, before: number): void {
+  record(entry: Entry, before: number): void {
     if (before <= this.since) this.distinct++;
     this.versions.push(entry.version);
     this.entries.push(entry);
@@ -37,16 +37,16 @@ export class ChangeLog {
   }
 
   /** Visits entries with a version above `after`, in order, until `visit` returns `false`. */
-  walk(after: number, visit: (entry: ShardEntry) => boolean): void {
+  walk(after: number, visit: (entry: Entry) => boolean): void {
     for (let at = this.firstAbove(after); at < this.versions.length; at++) {
-      const entry = this.entries[at] as ShardEntry;
+      const entry = this.entries[at] as Entry;
       if (entry.version === this.versions[at] && !visit(entry)) return;
     }
   }
 
   /** The tombstones among the changed entries. */
-  tombstones(): ShardEntry[] {
-    const found: ShardEntry[] = [];
+  tombstones(): Entry[] {
+    const found: Entry[] = [];
     this.walk(this.since, (entry) => {
       if (entry.value === undefined) found.push(entry);
       return true;
@@ -66,7 +66,7 @@ export class ChangeLog {
   }
 
   private compact(): void {
-    const entries: ShardEntry[] = [];
+    const entries: Entry[] = [];
     this.walk(this.since, (entry) => {
       entries.push(entry);
       return true;

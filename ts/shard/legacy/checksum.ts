@@ -10,8 +10,8 @@ import { StateView } from "./view.ts";
 
 /**
  * Incrementally hashes the owned range, status, change count, statistics, parked commands, and each
- * entry's key, value, size and version. Node-local data (load) and derived data (key index, change
- * log) are excluded. It costs as much as encoding the whole state.
+ * entry's key, value, size and version. The change log is derived data and excluded.
+ * It costs as much as encoding the whole state.
  */
 export class ShardChecksum implements ChecksumPass {
   private readonly sum = new Checksum();

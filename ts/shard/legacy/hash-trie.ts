@@ -1,6 +1,23 @@
 /** A legacy shard's entries in hash order. */
-import type { KeyIdentity, ShardEntry } from "../protocol/entry.ts";
-import { RecentEntries } from "../protocol/recent-entries.ts";
+import type { KeyIdentity } from "../../base/codec/key.ts";
+
+/** A key with its identity and hashes. */
+export interface HashedKey {
+  readonly key: unknown;
+  readonly identity: KeyIdentity;
+  readonly hash: number;
+  readonly fingerprint: number;
+}
+
+/** A key and its value. Tombstones, which have no value, exist only during transfers. */
+export interface Entry extends HashedKey {
+  value: unknown;
+  size: number;
+  /** The shard's change count when this entry last changed. */
+  version: number;
+  /** See `StateView`. */
+  epoch: number;
+}
 
 const BITS_PER_LEVEL = 4;
 const FANOUT = 1 << BITS_PER_LEVEL;
@@ -15,22 +32,18 @@ class Branch {
   count = 0;
 }
 
-type Leaf = ShardEntry[];
+type Leaf = Entry[];
 type Node = Branch | Leaf;
 
 /** Called for each entry in order; `false` ends the walk. */
-export type Visit = (entry: ShardEntry) => boolean;
+export type Visit = (entry: Entry) => boolean;
 
 /**
  * A trie over the 27-bit hash, with four bits per level and short sorted arrays as leaves.
  *
- * It resizes one leaf at a time, so no insert rehashes the table, and cutting out a range takes
- * time independent of its size. The order (hash, fingerprint, identity) is total and therefore the
- * same on every replica.
+ * The order (hash, fingerprint, identity) is total and therefore the same on every replica.
  */
 export class HashTrie {
-  /** Always a subset of the table. */
-  private readonly recent = new RecentEntries();
   private root: Node | null = null;
 
   get count(): number {
@@ -38,7 +51,7 @@ export class HashTrie {
   }
 
   /** The entry of a key, or `undefined`. */
-  find(hash: number, fingerprint: number, identity: KeyIdentity): ShardEntry | undefined {
+  find(hash: number, fingerprint: number, identity: KeyIdentity): Entry | undefined {
     let node = this.root;
     let shift = TOP_SHIFT;
     // Faster than `instanceof`, which walks a leaf's prototypes.
@@ -48,7 +61,7 @@ export class HashTrie {
     }
     if (node === null) return undefined;
     for (let at = 0; at < node.length; at++) {
-      const entry = node[at] as ShardEntry;
+      const entry = node[at] as Entry;
       if (entry.hash === hash && entry.fingerprint === fingerprint && entry.identity === identity) {
         return entry;
       }
@@ -56,24 +69,13 @@ export class HashTrie {
     return undefined;
   }
 
-  /** Finds a recently used entry with these hashes. */
-  findRecent(hash: number, fingerprint: number): ShardEntry | undefined {
-    return this.recent.find(hash, fingerprint);
-  }
-
-  /** Caches a table entry for `findRecent`. */
-  remember(entry: ShardEntry): void {
-    this.recent.add(entry, this.count);
-  }
-
   /** Adds an entry whose key is not in the table. */
-  insert(entry: ShardEntry): void {
+  insert(entry: Entry): void {
     this.root = insertInto(this.root, entry, TOP_SHIFT);
   }
 
   /** Removes an entry that is in the table. */
-  remove(entry: ShardEntry): void {
-    this.recent.delete(entry);
+  remove(entry: Entry): void {
     this.root = removeFrom(this.root, entry, TOP_SHIFT);
   }
 
@@ -83,8 +85,8 @@ export class HashTrie {
   }
 
   /** Entries with a hash in [start, end), in order. */
-  within(start: number, end: number): ShardEntry[] {
-    const found: ShardEntry[] = [];
+  within(start: number, end: number): Entry[] {
+    const found: Entry[] = [];
     this.walk(start, end, (entry) => {
       found.push(entry);
       return true;
@@ -96,8 +98,8 @@ export class HashTrie {
    * Returns about `limit` entries in [start, end) and the hash to continue from, which is `end`
    * after the last page. Entries with equal hashes stay on one page.
    */
-  page(start: number, end: number, limit: number): { entries: ShardEntry[]; next: number } {
-    const entries: ShardEntry[] = [];
+  page(start: number, end: number, limit: number): { entries: Entry[]; next: number } {
+    const entries: Entry[] = [];
     let last = start;
     const wasLast = this.walk(start, end, (entry) => {
       if (entries.length >= limit && last !== entry.hash) return false;
@@ -107,16 +109,6 @@ export class HashTrie {
     });
     return { entries, next: wasLast ? end : last + 1 };
   }
-
-  /** Cuts the entries with a hash in [start, end) out into a table of their own. */
-  cut(start: number, end: number): HashTrie {
-    const cut = new HashTrie();
-    const parts = cutNode(this.root, 0, TOP_SHIFT + BITS_PER_LEVEL, start, end);
-    this.recent.clear();
-    this.root = parts.kept;
-    cut.root = parts.cut;
-    return cut;
-  }
 }
 
 function countOf(node: Node | null): number {
@@ -125,7 +117,7 @@ function countOf(node: Node | null): number {
 }
 
 /** Below zero when `a` comes first; ties beyond 59 bits of hash are broken by the key itself. */
-export function compareEntries(a: ShardEntry, b: ShardEntry): number {
+export function compareEntries(a: Entry, b: Entry): number {
   if (a.hash !== b.hash) return a.hash - b.hash;
   if (a.fingerprint !== b.fingerprint) return a.fingerprint - b.fingerprint;
   const [left, right] = [a.identity, b.identity];
@@ -133,7 +125,7 @@ export function compareEntries(a: ShardEntry, b: ShardEntry): number {
   return left < right ? -1 : left > right ? 1 : 0;
 }
 
-function insertInto(node: Node | null, entry: ShardEntry, shift: number): Node {
+function insertInto(node: Node | null, entry: Entry, shift: number): Node {
   if (node === null) return [entry];
   if (node instanceof Branch) {
     const slot = (entry.hash >>> shift) & (FANOUT - 1);
@@ -149,15 +141,15 @@ function insertInto(node: Node | null, entry: ShardEntry, shift: number): Node {
   }
   let at = node.length;
   node.push(entry);
-  while (at > 0 && compareEntries(node[at - 1] as ShardEntry, entry) > 0) {
-    node[at] = node[at - 1] as ShardEntry;
+  while (at > 0 && compareEntries(node[at - 1] as Entry, entry) > 0) {
+    node[at] = node[at - 1] as Entry;
     at--;
   }
   node[at] = entry;
   return node;
 }
 
-function removeFrom(node: Node | null, entry: ShardEntry, shift: number): Node | null {
+function removeFrom(node: Node | null, entry: Entry, shift: number): Node | null {
   if (node === null) return null;
   if (node instanceof Branch) {
     const slot = (entry.hash >>> shift) & (FANOUT - 1);
@@ -205,41 +197,8 @@ function walkNode(
     return true;
   }
   for (let at = 0; at < node.length; at++) {
-    const entry = node[at] as ShardEntry;
+    const entry = node[at] as Entry;
     if (entry.hash >= start && entry.hash < end && !visit(entry)) return false;
   }
   return true;
-}
-
-interface Parts {
-  kept: Node | null;
-  cut: Node | null;
-}
-
-function cutNode(
-  node: Node | null,
-  base: number,
-  width: number,
-  start: number,
-  end: number,
-): Parts {
-  const limit = base + 2 ** width;
-  if (node === null || base >= end || limit <= start) return { kept: node, cut: null };
-  if (base >= start && limit <= end) return { kept: null, cut: node };
-  if (!(node instanceof Branch)) {
-    const cut = node.filter(({ hash }) => hash >= start && hash < end);
-    const kept = node.filter(({ hash }) => hash < start || hash >= end);
-    return { kept: kept.length === 0 ? null : kept, cut: cut.length === 0 ? null : cut };
-  }
-  const below = width - BITS_PER_LEVEL;
-  const other = new Branch();
-  for (let slot = 0; slot < FANOUT; slot++) {
-    const child = node.children[slot] as Node | null;
-    const parts = cutNode(child, base + slot * 2 ** below, below, start, end);
-    node.children[slot] = parts.kept;
-    other.children[slot] = parts.cut;
-    other.count += countOf(parts.cut);
-  }
-  node.count -= other.count;
-  return { kept: node.count === 0 ? null : node, cut: other.count === 0 ? null : other };
 }

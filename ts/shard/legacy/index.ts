@@ -1,6 +1,5 @@
 /**
- * The only entry point to the legacy format, in which the log holds commands and every replica
- * executes them. Such shards come from older data directories and mixed-version clusters. They
- * migrate to native shards once all nodes support those.
+ * The only entry point to the shards of 0.1.0, whose logs hold commands that every replica
+ * executes. They convert to native shards before they serve.
  */
 export { LegacyShard } from "./shard.ts";

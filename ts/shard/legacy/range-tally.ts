@@ -1,7 +1,6 @@
 /** The tally of a range that is being copied. */
-import type { ShardEntry } from "../protocol/entry.ts";
 import type { TallyImage } from "../protocol/status.ts";
-import type { HashTrie } from "./hash-trie.ts";
+import type { Entry, HashTrie } from "./hash-trie.ts";
 import { Tally } from "./tally.ts";
 
 /**
@@ -30,12 +29,12 @@ export class RangeTally {
   }
 
   /** Must be called after an entry in the range gets a value. */
-  add(entry: ShardEntry): void {
+  add(entry: Entry): void {
     if (entry.hash < this.counted) this.tally.add(entry);
   }
 
   /** Must be called before an entry in the range changes or is deleted. */
-  remove(entry: ShardEntry): void {
+  remove(entry: Entry): void {
     if (entry.hash < this.counted) this.tally.remove(entry);
   }
 

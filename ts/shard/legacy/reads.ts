@@ -1,98 +1,36 @@
-/** Serves `ShardRead` requests on a legacy shard. */
-import { keyIdentity, Writer } from "../../base/codec/index.ts";
+/** The reads by which a legacy shard sends its keys. */
+import { Writer } from "../../base/codec/index.ts";
 import { TRANSFER_CHUNK_ENTRIES } from "../../base/limits.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { writeNativeEntry } from "../format/migration.ts";
-import { describeValue } from "../module/describe.ts";
-import type { KeyIdentity, ShardEntry } from "../protocol/entry.ts";
 import { writeEntry } from "../protocol/entry-codec.ts";
-import { outsideRefusal } from "../protocol/ownership.ts";
 import {
-  type AnswerRead,
   type ChangesRead,
   type ChangesReply,
   type ChunkRead,
   type ChunkReply,
   isRequest,
-  type KeysReply,
   type ShardRead,
-  type StatisticsReply,
-  type StatusReply,
-  type ValueRead,
-  type ValueReply,
+  type ShardReadReply,
 } from "../protocol/requests.ts";
 import type { ShardState } from "./state.ts";
 import { type Copying, type HandedOver, statusImage } from "./status.ts";
 import { rejected } from "./transfer.ts";
 
-/** The shard methods that reads need. */
-export interface ReadableShard {
-  find(hash: number, fingerprint: number, identity: KeyIdentity): ShardEntry | undefined;
-  answer(entry: ShardEntry, argument: unknown): unknown;
-  answerMissing(): undefined;
-  statistics(): StatisticsReply;
-}
-
-/** Serves a read. Returns a reply, a query's result or a `Refusal`. */
-export function answerRead(shard: ReadableShard, state: ShardState, request: unknown): unknown {
-  if (!isRequest(request)) return rejected(state, `no read: ${describeValue(request)}`);
+/** Serves a transfer's read. Only 0.4.0 sends others, and it retries them on the native shard. */
+export function answerRead(state: ShardState, request: unknown): ShardReadReply | Refusal {
+  if (!isRequest(request)) return rejected(state, "no read");
   const read = request as ShardRead;
-  switch (read.type) {
-    case "status":
-      return readStatus(state);
-    case "statistics":
-      return shard.statistics();
-    case "keys":
-      if (read.from < state.start || read.from >= state.end)
-        return outsideRefusal(state, read.from);
-      return readKeys(state, read.from, Math.max(1, read.limit));
-    case "chunk":
-      return readChunk(state, read);
-    case "changes":
-      return readChanges(state, read);
-    case "answer":
-      return readAnswer(shard, state, read);
-    case "value":
-      return readValue(shard, state, read);
-    default:
-      return rejected(state, `no read of type ${describeValue((read as ShardRead).type)}`);
-  }
-}
-
-function readAnswer(shard: ReadableShard, state: ShardState, read: AnswerRead): unknown {
-  if (read.hash < state.start || read.hash >= state.end) return outsideRefusal(state, read.hash);
-  const entry = find(shard, read);
-  return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument);
-}
-
-function readValue(shard: ReadableShard, state: ShardState, read: ValueRead): ValueReply | Refusal {
-  if (read.hash < state.start || read.hash >= state.end) return outsideRefusal(state, read.hash);
-  const entry = find(shard, read);
-  const { value, size } = entry ?? { value: undefined, size: 0 };
-  return { type: "value", found: entry !== undefined, value, size, endsAt: 0 };
-}
-
-function find(shard: ReadableShard, { hash, fingerprint, key }: AnswerRead | ValueRead) {
-  const identity = keyIdentity(key as Parameters<typeof keyIdentity>[0]);
-  return shard.find(hash, fingerprint, identity);
-}
-
-/** Status, owned range and statistics. */
-export function readStatus(state: ShardState): StatusReply {
+  if (read.type === "chunk") return readChunk(state, read);
+  if (read.type === "changes") return readChanges(state, read);
+  if (read.type !== "status") return new Refusal("NOT_YET", "the shard converts before it serves");
   const { status, start, end, keys, size, parking } = state;
   const parked = parking.count;
   return { type: "status", status: statusImage(status), start, end, keys, size, parked };
 }
 
-/** A page of the owned keys. `from` is owned. */
-export function readKeys(state: ShardState, from: number, limit: number): KeysReply {
-  const { entries, next } = state.table.page(from, state.end, limit);
-  const keys = entries.filter(({ value }) => value !== undefined).map(({ key }) => key);
-  return { type: "keys", keys, next, end: state.end };
-}
-
 /** Entries of the range in transfer in hash order. */
-export function readChunk(state: ShardState, read: ChunkRead): ChunkReply | Refusal {
+function readChunk(state: ShardState, read: ChunkRead): ChunkReply | Refusal {
   const status = sending(state, read.transfer);
   if (status instanceof Refusal) return status;
   const writer = new Writer();
@@ -116,7 +54,7 @@ export function readChunk(state: ShardState, read: ChunkRead): ChunkReply | Refu
 }
 
 /** Entries of the range in transfer in version order, tombstones as well. */
-export function readChanges(state: ShardState, read: ChangesRead): ChangesReply | Refusal {
+function readChanges(state: ShardState, read: ChangesRead): ChangesReply | Refusal {
   const status = sending(state, read.transfer);
   if (status instanceof Refusal) return status;
   const writer = new Writer();

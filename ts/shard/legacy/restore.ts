@@ -1,6 +1,5 @@
-/** Restores backup entries into a legacy shard. */
+/** Replays a restore in a legacy shard's log. */
 import type { EntryImage } from "../protocol/entry-codec.ts";
-import type { PlacedReply } from "../protocol/requests.ts";
 import { MALFORMED_ENTRY, type PlaceCommand, planRestore } from "../protocol/restore.ts";
 import type { ShardState } from "./state.ts";
 import { rejected, type TransferReply } from "./transfer.ts";
@@ -11,7 +10,7 @@ const TTL_UNSUPPORTED =
 
 /** Applies a `place` command. */
 export function place(state: ShardState, { entries, overwrite }: PlaceCommand): TransferReply {
-  // Every replica runs this, so honoring `keepExisting` would diverge from older releases.
+  // Every replica runs this, so honoring `keepExisting` would diverge from 0.1.0.
   const plan = planRestore({ entries, overwrite }, state, 0, (image) => find(state, image));
   if (plan === null) return rejected(state, MALFORMED_ENTRY);
   const hasTtlOrAlarms = ({ ends, alarms }: EntryImage) => ends !== 0 || alarms !== null;
@@ -20,16 +19,11 @@ export function place(state: ShardState, { entries, overwrite }: PlaceCommand): 
   return plan.reply;
 }
 
-/** Computes the reply to a `place` command without writing. */
-export function previewPlace(state: ShardState, entries: Uint8Array): PlacedReply | undefined {
-  return planRestore({ entries, overwrite: false }, state, 0, (image) => find(state, image))?.reply;
-}
-
 function put(state: ShardState, image: EntryImage): void {
-  const { key, identity, hash, fingerprint, value, size } = image;
+  const { value, size } = image;
   const present = find(state, image);
   if (present === undefined) {
-    state.create(key, identity, hash, fingerprint | 0, value, size);
+    state.create({ ...image, fingerprint: image.fingerprint | 0 }, value, size);
   } else {
     state.beforeChange(present);
     state.update(present, value, size);
@@ -37,5 +31,5 @@ function put(state: ShardState, image: EntryImage): void {
 }
 
 function find(state: ShardState, { hash, fingerprint, identity }: EntryImage) {
-  return state.find(hash, fingerprint | 0, identity);
+  return state.table.find(hash, fingerprint | 0, identity);
 }

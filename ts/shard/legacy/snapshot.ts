@@ -13,10 +13,10 @@ import {
   packRetained,
   unpackRetained,
 } from "../../replica/machine/result.ts";
-import type { ShardEntry } from "../protocol/entry.ts";
 import { readEntry, writeEntry } from "../protocol/entry-codec.ts";
 import type { StatusImage } from "../protocol/status.ts";
 import { ChangeLog } from "./change-log.ts";
+import type { Entry } from "./hash-trie.ts";
 import type { ParkedCommand } from "./parked-commands.ts";
 import { RangeTally } from "./range-tally.ts";
 import type { ShardState } from "./state.ts";
@@ -115,7 +115,7 @@ export class ShardSnapshotWriter implements SnapshotWriter {
     return true;
   }
 
-  private writeEntry(entry: ShardEntry): void {
+  private writeEntry(entry: Entry): void {
     this.entries++;
     writeValue(this.writer, RECORD.entry);
     writeEntry(this.writer, entry);
@@ -231,7 +231,7 @@ function statusOf(state: ShardState, header: Header, results: RetainedResult[]):
 }
 
 /** Rebuilds the change log from the entries' versions; snapshots do not store it. */
-function changesOf(entries: readonly ShardEntry[], since: number): ChangeLog {
+function changesOf(entries: readonly Entry[], since: number): ChangeLog {
   const changes = new ChangeLog(since);
   const changed = entries.filter(({ version }) => version > since);
   for (const entry of changed.sort((a, b) => a.version - b.version)) {

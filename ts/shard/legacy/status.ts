@@ -1,9 +1,9 @@
 /** The transfer statuses of a legacy shard. */
 
 import type { RetainedResult, SessionMark } from "../../replica/machine/machine.ts";
-import type { ShardEntry } from "../protocol/entry.ts";
 import type { HashRange, StatusImage } from "../protocol/status.ts";
 import type { ChangeLog } from "./change-log.ts";
+import type { Entry } from "./hash-trie.ts";
 import type { RangeTally } from "./range-tally.ts";
 import type { Tally } from "./tally.ts";
 
@@ -61,7 +61,7 @@ export interface Receiving extends Transfer {
   /** Covers the buffered entries. */
   readonly tally: Tally;
   /** Buffered entries that were deleted. Some may have been recreated. */
-  readonly tombstones: Set<ShardEntry>;
+  readonly tombstones: Set<Entry>;
   /** Whether to reject a command that would overtake one awaiting retry. */
   readonly ordered: boolean;
 }

@@ -1,8 +1,8 @@
 /** Running totals that verify a range transfer. */
 
 import { scramble } from "../../replica/machine/checksum.ts";
-import type { ShardEntry } from "../protocol/entry.ts";
 import type { TallyImage } from "../protocol/status.ts";
+import type { Entry } from "./hash-trie.ts";
 
 /** Sizes are summed in fixed point, because floating-point sums depend on the order. */
 const SIZE_UNIT = 2 ** -32;
@@ -34,7 +34,7 @@ export class Tally {
   }
 
   /** Adds an entry as it is now. */
-  add(entry: ShardEntry): void {
+  add(entry: Entry): void {
     this.count++;
     this.units += unitsOf(entry);
     this.low = (this.low + mixLow(entry)) | 0;
@@ -42,7 +42,7 @@ export class Tally {
   }
 
   /** Subtracts an entry, which must be unchanged since `add`. */
-  remove(entry: ShardEntry): void {
+  remove(entry: Entry): void {
     this.count--;
     this.units -= unitsOf(entry);
     this.low = (this.low - mixLow(entry)) | 0;
@@ -55,16 +55,16 @@ export class Tally {
   }
 }
 
-function unitsOf({ size }: ShardEntry): bigint {
+function unitsOf({ size }: Entry): bigint {
   return BigInt(Math.round(Math.min(size / SIZE_UNIT, Number.MAX_VALUE)));
 }
 
-function mixLow(entry: ShardEntry): number {
+function mixLow(entry: Entry): number {
   const { hash, fingerprint, version } = entry;
   return scramble(scramble(hash ^ 0x2545f491) ^ scramble(fingerprint) ^ scrambleVersion(version));
 }
 
-function mixHigh(entry: ShardEntry): number {
+function mixHigh(entry: Entry): number {
   const { hash, fingerprint, version } = entry;
   const key = scramble(Math.imul(fingerprint, 0x9e3779b1) + hash);
   return scramble(Math.imul(scrambleVersion(version), 0x85ebca77) + key);

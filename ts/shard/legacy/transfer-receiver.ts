@@ -30,8 +30,6 @@ export function expectRange(state: ShardState, command: ExpectCommand): Transfer
   if (!isFirst && (status.type !== "serving" || state.end !== start)) {
     return rejected(state, `transfer ${transfer} cannot bring [${start}, ${limit}) here`);
   }
-  // Otherwise, previously dropped entries of this range would become visible again.
-  state.garbage.clearAll();
   const type = isFirst ? "awaiting" : "extending";
   const fresh = { tally: new Tally(), tombstones: new Set<never>() };
   const ordered = command.ordered === true;

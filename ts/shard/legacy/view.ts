@@ -1,6 +1,5 @@
-/** Point-in-time views of a legacy shard, for snapshots, checksums and backups. */
-import type { ShardEntry } from "../protocol/entry.ts";
-import type { HashTrie } from "./hash-trie.ts";
+/** Point-in-time views of a legacy shard, for snapshots and checksums. */
+import type { Entry, HashTrie } from "./hash-trie.ts";
 import type { OpenView, ShardState } from "./state.ts";
 
 /**
@@ -14,36 +13,33 @@ import type { OpenView, ShardState } from "./state.ts";
 export class StateView implements OpenView {
   readonly number: number;
   private readonly state: ShardState;
-  private readonly visitor: (entry: ShardEntry) => void;
-  private readonly sources: { readonly table: HashTrie; cursor: number }[];
+  private readonly visitor: (entry: Entry) => void;
+  private readonly table: HashTrie;
+  /** The hash to continue from, or `null` at the end. */
+  private cursor: number | null = 0;
 
-  constructor(state: ShardState, visitor: (entry: ShardEntry) => void) {
+  constructor(state: ShardState, visitor: (entry: Entry) => void) {
     this.state = state;
     this.visitor = visitor;
-    this.sources = [{ table: state.table, cursor: 0 }];
+    this.table = state.table;
     this.number = state.beginView(this);
   }
 
-  take(entry: ShardEntry): void {
+  take(entry: Entry): void {
     this.visitor(entry);
-  }
-
-  keep(cut: HashTrie): void {
-    if (cut.count > 0) this.sources.push({ table: cut, cursor: 0 });
   }
 
   /** Visits entries until `isEnough` returns true. Returns `false` once the view is exhausted. */
   walk(isEnough: () => boolean): boolean {
-    const source = this.sources[0];
-    if (source === undefined) return false;
-    const wasLast = source.table.walk(source.cursor, Number.POSITIVE_INFINITY, (entry) => {
+    if (this.cursor === null) return false;
+    const wasLast = this.table.walk(this.cursor, Number.POSITIVE_INFINITY, (entry) => {
       // On resuming, visited entries with the same hash are skipped by their epoch.
-      source.cursor = entry.hash;
+      this.cursor = entry.hash;
       if (isEnough()) return false;
       if (entry.epoch < this.number) this.state.captureInViews(entry, this.number);
       return true;
     });
-    if (wasLast) this.sources.shift();
+    if (wasLast) this.cursor = null;
     return true;
   }
 

@@ -19,19 +19,6 @@ import { WorkMeter } from "./work-meter.ts";
 /** The time and random source of a command. */
 export type CommandTime = Pick<EntryContext, "now" | "random">;
 
-/** Wraps command execution, for example to check determinism. */
-export interface CommandCheck {
-  /** Must have the same effect and result as `runner.call`. */
-  run(
-    runner: CommandRunner,
-    previous: unknown,
-    size: number,
-    key: unknown,
-    argument: unknown,
-    entry: CommandTime,
-  ): Refusal | null;
-}
-
 /** The context passed to commands. One instance is reused, so callbacks must not retain it. */
 class ReusedContext implements CommandContext {
   now = 0;
@@ -98,10 +85,6 @@ export class CommandRunner {
   alarms: Alarms | null = null;
   /** Otherwise alarms are refused and assigned expiry times are ignored. */
   isNative = false;
-  /** Called the first time an expiry time is ignored. */
-  onTtlIgnored: (() => void) | null = null;
-  /** If set, `run` delegates to it. */
-  check: CommandCheck | null = null;
   /** Whether to validate a new value in full. Unnecessary if it is encoded before it commits. */
   checksWhole = true;
   /** If `false`, a new value is neither copied nor validated until it is encoded. */
@@ -122,22 +105,8 @@ export class CommandRunner {
     return this.context.unchanged === true;
   }
 
-  /** Runs a command, through `check` if set. After a refusal, the state must not change. */
+  /** Runs a command. After a refusal, the state must not change. */
   run(
-    previous: unknown,
-    size: number,
-    key: unknown,
-    argument: unknown,
-    entry: CommandTime,
-  ): Refusal | null {
-    const { check } = this;
-    return check === null
-      ? this.call(previous, size, key, argument, entry)
-      : check.run(this, previous, size, key, argument, entry);
-  }
-
-  /** Runs a command, bypassing `check`. */
-  call(
     previous: unknown,
     size: number,
     key: unknown,
@@ -181,12 +150,7 @@ export class CommandRunner {
 
   private acceptExpiry(): string | null {
     const { isExpiryAssigned: isGiven, assignedExpiry: given } = this.context;
-    if (isGiven) {
-      if (given !== undefined && !this.isNative) {
-        this.onTtlIgnored?.();
-        this.onTtlIgnored = null;
-        return null;
-      }
+    if (isGiven && this.isNative) {
       const problem = given === undefined ? null : validateExpiryTime(given);
       if (problem !== null) return problem;
       this.ends = given === undefined ? 0 : Math.min(Math.ceil(given as number), ALARM - 1);

@@ -21,7 +21,7 @@ import {
 } from "../../base/codec/index.ts";
 import { writeBytes } from "../../base/codec/writer.ts";
 import { type Alarms, encodeExpiryField, readStored, withAlarms } from "../module/alarms.ts";
-import type { KeyIdentity, ShardEntry } from "./entry.ts";
+import type { KeyIdentity } from "./entry.ts";
 
 /** A decoded entry. */
 export interface EntryImage {
@@ -39,7 +39,7 @@ export interface EntryImage {
 
 /** The fields of an entry that are encoded. */
 export type WrittenEntry = Pick<
-  ShardEntry,
+  EntryImage,
   "hash" | "fingerprint" | "version" | "size" | "key" | "value"
 >;
 
@@ -60,7 +60,7 @@ export function writeStored(writer: Writer, value: unknown): void {
 }
 
 /** Appends an entry in the canonical form used for checksums. */
-export function writeComparableEntry(writer: Writer, entry: ShardEntry): void {
+export function writeComparableEntry(writer: Writer, entry: WrittenEntry): void {
   writeEntryHeader(writer, entry);
   writeComparableValue(writer, entry.value);
 }

@@ -37,7 +37,7 @@ export class ShardEntry {
   size: number;
   /** The shard's change count when this entry last changed. */
   version: number;
-  /** Legacy shards: see `StateView`. Native shards: the leader's key cache uses it for eviction. */
+  /** The leader's key cache uses it for eviction. */
   epoch: number;
   /** The next entry of the same key, in another shard of this node. */
   other: ShardEntry | null = null;

@@ -39,7 +39,7 @@ export type HandoffCertificate = Certificate | EncodedCertificate;
 /** How `place` treats a key that has a different value. By default, it then writes nothing. */
 export interface ConflictRule {
   readonly overwrite: boolean;
-  /** Skips such keys without asking the module, and writes the others. Legacy shards ignore it. */
+  /** Skips such keys without asking the module, and writes the others. */
   readonly keepExisting?: boolean | undefined;
 }
 
@@ -347,7 +347,7 @@ export interface ValueRead {
   readonly key: unknown;
   readonly hash: number;
   readonly fingerprint: number;
-  /** Asks for a preview in place of the value. Legacy shards ignore it. */
+  /** Asks for a preview in place of the value. */
   readonly preview?: PreviewOptions;
 }
 
@@ -416,7 +416,7 @@ export interface ValueReply {
   readonly size: number;
   /** If present, `value` is undefined. */
   readonly preview?: Preview;
-  /** The expiry time in Unix milliseconds, or 0 for none. Legacy shards omit it. */
+  /** The expiry time in Unix milliseconds, or 0 for none. */
   readonly endsAt?: number;
 }
 

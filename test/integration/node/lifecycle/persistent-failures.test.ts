@@ -1,7 +1,7 @@
 /** Background retries stay cheap and quiet, however long a failure lasts. */
 import { afterEach, expect, it, vi } from "vitest";
 import { GROUP_WAIT_MS_MAX } from "../../../../ts/base/limits.ts";
-import type { KeyspaceEntry } from "../../../../ts/cluster/directory/state.ts";
+import { emptyDirectory, type KeyspaceEntry } from "../../../../ts/cluster/directory/state.ts";
 import { LocalFleet } from "../../../../ts/cluster/groups/local-fleet.ts";
 import { emptyFleet, FLEET_NAME } from "../../../../ts/cluster/placement/state.ts";
 import { RaftKVError } from "../../../../ts/index.ts";
@@ -52,7 +52,9 @@ it("openKeyspace backs off while polling for a leader", async () => {
     checkFollows() {},
   };
   const entry = { name: "k", shards: [{ group: 3 }] } as unknown as KeyspaceEntry;
-  const waiting = waitUntilServing(core as never, () => entry).catch((error: unknown) => error);
+  const waiting = waitUntilServing(core as never, () => entry, emptyDirectory).catch(
+    (error: unknown) => error,
+  );
   await vi.advanceTimersByTimeAsync(GROUP_WAIT_MS_MAX + 1_000);
   expect(await waiting).toMatchObject({ code: "NO_LEADER" });
   expect(attempt.mock.calls.length).toBeLessThan(GROUP_WAIT_MS_MAX / 50);

@@ -30,7 +30,7 @@ function host() {
   const shards: LegacyShard[] = [];
   const range = { start: 0, end: HASH_END };
   made.open(SHARD, "shard", (retained) => {
-    const options = { keyspace: "kv", group: SHARD, module: counter, index: new Map() };
+    const options = { keyspace: "kv", group: SHARD, module: counter };
     const shard = new LegacyShard({ ...options, range, retained });
     shards.push(shard);
     return shard;

@@ -1,7 +1,6 @@
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { isShortTextKey, keyIdentity, Writer, writeKey } from "../../../../ts/base/codec/index.ts";
-import { HashTrie } from "../../../../ts/shard/legacy/hash-trie.ts";
 import type { ValuePerKey } from "../../../../ts/shard/module/module.ts";
 import { type Shard, ShardEntry } from "../../../../ts/shard/protocol/entry.ts";
 import { RECENT_ENTRIES_MAX, RecentEntries } from "../../../../ts/shard/protocol/recent-entries.ts";
@@ -51,33 +50,30 @@ describe("recent entries", () => {
     expect(kept).toBeLessThan(RECENT_ENTRIES_MAX * 1.01);
   });
 
-  it("stay consistent with the table through removals and range cuts", () => {
+  it("stay consistent with a table through removals", () => {
     const step = fc.record({
       hash: fc.nat(30),
       fingerprint: fc.constantFrom(0, 1, 16, -16),
       remove: fc.boolean(),
     });
     fc.assert(
-      fc.property(fc.array(step, { maxLength: 200, size: "max" }), fc.nat(30), (steps, end) => {
-        const table = new HashTrie();
+      fc.property(fc.array(step, { maxLength: 200, size: "max" }), (steps) => {
+        const [recent, table] = [new RecentEntries(), new Map<string, ShardEntry>()];
         for (const { hash, fingerprint, remove } of steps) {
-          const present = table.find(hash, fingerprint, `${hash}/${fingerprint}`);
-          const known = table.findRecent(hash, fingerprint);
+          const name = `${hash}/${fingerprint}`;
+          const [present, known] = [table.get(name), recent.find(hash, fingerprint)];
           if (known !== undefined) expect(known).toBe(present);
-          if (present === undefined) table.insert(entryOf(hash, fingerprint));
-          else if (remove) table.remove(present);
-          else if (known === undefined) table.remember(present);
-        }
-        table.cut(0, end);
-        for (const { hash, fingerprint } of steps) {
-          const known = table.findRecent(hash, fingerprint);
-          if (known !== undefined) expect(table.within(0, END)).toContain(known);
+          if (present === undefined) table.set(name, entryOf(hash, fingerprint));
+          else if (remove && table.delete(name)) recent.delete(present);
+          else if (known === undefined) recent.add(present, table.size);
         }
       }),
     );
   });
+});
 
-  it("never answer for another key that has the same hashes", () => {
+describe("a legacy shard", () => {
+  it("never answers for another key that has the same hashes", () => {
     const keys = ["aa", "ab", "a", "", "1", 1, ["1"], "\u00e9", "\u0119", "x".repeat(127), true];
     const module: ValuePerKey = {
       command: (previous, _size, key, arg) =>
@@ -105,7 +101,7 @@ describe("recent entries", () => {
           if (argument === "unset") model.delete(identity);
           else model.set(identity, [identity, argument]);
         }
-        const held = new Map([...group.keyIndex].map(([identity, { value }]) => [identity, value]));
+        const held = new Map(group.entries().map(({ identity, value }) => [identity, value]));
         expect(held).toEqual(model);
       }),
     );

@@ -4,14 +4,20 @@ import { BACKUP_PIECE_BYTES } from "../../../base/limits.ts";
 import type { NativeShardCursor } from "../../../replica/addon/engine-types.ts";
 import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
 import { writeBackupEntryHeader } from "../../protocol/entry-codec.ts";
-import type { BackupScan, EntriesPiece } from "../../protocol/hosted-shard.ts";
 
 const HEAD_BYTES = 32;
 
+/** A batch of concatenated, encoded entries. */
+interface EntriesPiece {
+  readonly count: number;
+  readonly entries: Uint8Array;
+}
+
 /** Converts a point-in-time view of a shard to backup entries, page by page. */
-export class BackupReader implements BackupScan {
+export class BackupReader {
   readonly start: number;
   readonly end: number;
+  /** The shard's key count when the scan began: an upper bound on its entries. */
   readonly keys: number;
   private readonly reading: NativeShardCursor;
   private readonly writer = new Writer();
@@ -23,6 +29,7 @@ export class BackupReader implements BackupScan {
     this.keys = reading.keys;
   }
 
+  /** Returns the next piece, which may be empty, or `null` at the end. */
   next(): MaybePromise<EntriesPiece | null> {
     const page = this.reading.next(BACKUP_PIECE_BYTES);
     return andThen(page, (read) => read && this.pieceOf(read));

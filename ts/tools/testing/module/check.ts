@@ -11,7 +11,6 @@ import { Refusal } from "../../../replica/machine/machine.ts";
 import { type Alarm, type Alarms, withoutAlarm } from "../../../shard/module/alarms.ts";
 import { alarmModule, CommandRunner } from "../../../shard/module/command.ts";
 import { describeKey, describeThrown, ignoreRejection } from "../../../shard/module/describe.ts";
-import { DeterminismCheck } from "../../../shard/module/determinism.ts";
 import type { PlainModule, ValuePerKey } from "../../../shard/module/module.ts";
 import { QUERY_CONTEXT, runQueryWithExpiry } from "../../../shard/module/query.ts";
 import { findCloneProblems } from "./clone-problems.ts";
@@ -19,6 +18,7 @@ import { type ModuleExamples, type ResolvedExamples, resolveExamples } from "./e
 import { WATCHED } from "./nondeterminism.ts";
 import { ObservedModule } from "./observed.ts";
 import { Findings, type ModuleProblem, type ModuleReport } from "./report.ts";
+import { runTwice } from "./run-twice.ts";
 
 /** The keyspace name used in messages. */
 const KEYSPACE = "checked";
@@ -187,13 +187,11 @@ class ModuleCheck {
     const { value, size } = entry;
     const before = comparableText(value);
     const copy = copyValue(value);
-    let different = "";
-    runner.check = new DeterminismCheck(KEYSPACE, runner.module, (_key, parts) => {
-      different = parts;
-    });
     runner.ends = entry.ends;
     runner.alarms = entry.alarms;
-    const refusal = runner.run(value, size, entry.key, argument, this.context);
+    const second = new CommandRunner(KEYSPACE, runner.module);
+    const input = [value, size, entry.key, argument, this.context] as const;
+    const { refusal, different } = runTwice(runner, second, ...input);
     findings.commands++;
     if (this.isImpure(different)) this.reportImpure(called, step, different);
     else if (refusal !== null) this.reportRefusal(called, step, refusal);

@@ -1,9 +1,7 @@
-/** The timing of a shard's deferred cleanup is not observable. */
+/** A sender counts its range in the background, which is not observable. */
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { DeferredCleanup } from "../../../ts/replica/host/cleanup.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
-import { findEntry, type KeyIndex } from "../../../ts/shard/protocol/entry.ts";
 import { shardCommand } from "../../../ts/shard/protocol/requests.ts";
 import { digestOf, END, Group } from "./harness.ts";
 
@@ -15,8 +13,8 @@ const REGISTER: ValuePerKey<number, string, number | "unset", null> = {
   query: (value) => [value, 1],
 };
 
-function filled(index: KeyIndex = new Map()): Group {
-  const group = new Group(1, REGISTER as ValuePerKey, { start: 0, end: END }, index);
+function filled(): Group {
+  const group = new Group(1, REGISTER as ValuePerKey, { start: 0, end: END });
   for (let key = 0; key < KEYS; key++) group.run(`key-${key}`, key);
   return group;
 }
@@ -44,16 +42,4 @@ test("a range's certificate is the same whenever its entries are counted", () =>
     }),
     { numRuns: 25 },
   );
-});
-
-test("a closed shard's keys disappear immediately, and their memory is freed incrementally", async () => {
-  const index: KeyIndex = new Map();
-  const { machine } = filled(index);
-  const tidying = new DeferredCleanup();
-  machine.close();
-  tidying.begin(machine);
-  for (let key = 0; key < KEYS; key++) expect(findEntry(index, `key-${key}`)).toBeUndefined();
-  expect(index.size).toBeGreaterThan(KEYS / 2);
-  await expect.poll(() => index.size).toBe(0);
-  expect(machine.tidy()).toBe(false);
 });
