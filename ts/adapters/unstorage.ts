@@ -73,11 +73,11 @@ export class UnstorageDriver implements Driver {
     return Number.isFinite(left) ? { ttl: Math.ceil(left / 1000) } : {};
   };
 
-  /** Lists the keys that start with `base`. */
-  readonly getKeys = (base = ""): Promise<string[]> => collect(this.values.keys(base));
+  /** Lists the keys under `base`. */
+  readonly getKeys = (base = ""): Promise<string[]> => collect(this.values.keys(prefixOf(base)));
 
-  /** Removes the items whose keys start with `base`. */
-  readonly clear = (base = ""): Promise<void> => this.values.clear(base);
+  /** Removes the items under `base`. */
+  readonly clear = (base = ""): Promise<void> => this.values.clear(prefixOf(base));
 }
 
 /**
@@ -100,6 +100,11 @@ export async function openUnstorageDriver(
   lifetimeOf(options.ttl);
   const values = await openValues(name, options, ["ttl"]);
   return new UnstorageDriver(values, options.ttl);
+}
+
+/** A base names whole segments, so "lamps" does not cover "lampshades". */
+function prefixOf(base: string): string {
+  return base === "" || base.endsWith(":") ? base : `${base}:`;
 }
 
 function lifetimeOf(ttl: number | undefined): number | undefined {

@@ -28,6 +28,13 @@ it("is empty initially and after clear", async () => {
   expect(await other.getKeys()).toEqual([]);
 });
 
+it("takes a base as whole segments, like the Redis driver", async () => {
+  await restoreSnapshot(storage, { "lamps:red": 1, "lampshades:red": 2 });
+  expect(await drivers[0].getKeys("lamps")).toEqual(["lamps:red"]);
+  await drivers[0].clear("lamps");
+  expect(await other.getKeys()).toEqual(["lampshades:red"]);
+});
+
 it("normalizes key notations", async () => {
   await storage.setItem("s1:a", "one");
   await storage.setItem("s3:a?q=1", "three");
