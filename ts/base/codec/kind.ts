@@ -4,7 +4,7 @@ import { X509Certificate } from "node:crypto";
 import { BlockList, SocketAddress } from "node:net";
 import { types } from "node:util";
 import { usesLegacyRules } from "./legacy-rules.ts";
-import { hasPrivateState, isNative } from "./private-state.ts";
+import { extraProperty, hasPrivateFields, hasPrivateState, isNative } from "./private-state.ts";
 import { UnsupportedRegExp } from "./unsupported-regexp.ts";
 import { isDetached, viewKind } from "./views.ts";
 
@@ -79,12 +79,13 @@ const UNTAGGED_CLASSES = [BlockList, SocketAddress, X509Certificate];
 
 /**
  * Classifies an object by its internal type. As in structured clone, instances of application
- * classes are plain objects, unless their content is private.
+ * classes are plain objects, unless any of their content is private.
  */
 export function objectKind(value: object): ObjectKind {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Object.prototype || prototype === null) return "plain";
-  if (Array.isArray(value)) return "array";
+  if (Array.isArray(value))
+    return prototype === Array.prototype || !losesFields(value) ? "array" : "unclonable";
   // Each `types` check is a native call, so the prototype selects which to try first.
   if (prototype === Date.prototype && types.isDate(value)) return "date";
   if (ArrayBuffer.isView(value)) {
@@ -92,11 +93,9 @@ export function objectKind(value: object): ObjectKind {
     if (types.isUint8Array(value)) return "bytes";
     return viewKind(value) < 0 ? "unclonable" : "view";
   }
-  if (types.isMap(value)) return "map";
-  if (types.isSet(value)) return "set";
-  if (types.isDate(value)) return "date";
-  if (types.isRegExp(value) || value instanceof UnsupportedRegExp) return "regexp";
-  if (types.isNativeError(value)) return "error";
+  const builtIn = builtInKind(value);
+  if (builtIn !== null) return lostPart(value, builtIn) === null ? builtIn : "unclonable";
+  if (value instanceof UnsupportedRegExp) return "regexp";
   if (types.isArrayBuffer(value)) return isDetached(value) ? "unclonable" : "arrayBuffer";
   if (types.isBoxedPrimitive(value)) return types.isSymbolObject(value) ? "unclonable" : "boxed";
   if (types.isKeyObject(value) || types.isExternal(value)) return "unclonable";
@@ -104,6 +103,37 @@ export function objectKind(value: object): ObjectKind {
   if (!isPlatformObject(value)) return losesContent(value) ? "unclonable" : "plain";
   // It is a native error only in later versions of Node.js.
   return value instanceof DOMException ? "error" : "unclonable";
+}
+
+/** The own properties that the encoding of each extensible built-in type accounts for. */
+const STORED_PROPERTIES = {
+  map: [],
+  set: [],
+  date: [],
+  regexp: ["lastIndex"],
+  // The name stands for the class, which no value keeps.
+  error: ["name", "message", "stack", "cause"],
+} as const;
+
+type BuiltInKind = keyof typeof STORED_PROPERTIES;
+
+function builtInKind(value: object): BuiltInKind | null {
+  if (types.isMap(value)) return "map";
+  if (types.isSet(value)) return "set";
+  if (types.isDate(value)) return "date";
+  if (types.isRegExp(value)) return "regexp";
+  return types.isNativeError(value) && !(value instanceof DOMException) ? "error" : null;
+}
+
+/** Names what the application has added to a built-in type, and its encoding has no place for. */
+function lostPart(value: object, kind: BuiltInKind): string | null {
+  if (losesFields(value)) return "private state";
+  const name = usesLegacyRules() ? undefined : extraProperty(value, STORED_PROPERTIES[kind]);
+  return name === undefined ? null : `the property ${clip(String(name))}`;
+}
+
+function losesFields(value: object): boolean {
+  return !usesLegacyRules() && hasPrivateFields(value);
 }
 
 /**
@@ -163,6 +193,9 @@ export function describeUnclonable(value: unknown): string {
   const kind = kindOf(value);
   if (typeof value !== "object" || value === null) return kind;
   if (types.isProxy(value)) return `${kind} (pass the object that it wraps)`;
+  const builtIn = builtInKind(value);
+  const lost = builtIn && lostPart(value, builtIn);
+  if (lost !== null) return `${kind} with ${lost} (copy what you need into a plain object)`;
   if (isPlatformObject(value) || !losesContent(value)) return kind;
   return `${kind} with private state (convert it first, for example with toJSON() or toString())`;
 }

@@ -3,42 +3,68 @@
  * lose it. Private fields have no reflection API: they are found in the source text of the class.
  */
 
+import { EventEmitter } from "node:events";
 import { types } from "node:util";
 
 /** Facts about a class and its base classes. */
 interface ClassTraits {
   /** It is built in or comes from an addon. */
   readonly isNative: boolean;
+  /** Nothing tells a cache from content, so every private field counts. */
   readonly hasPrivateFields: boolean;
-  /** A getter or `toJSON` returns a private field, which is therefore content and not a cache. */
-  readonly exposesPrivateFields: boolean;
 }
 
-const NO_TRAITS: ClassTraits = {
-  isNative: false,
-  hasPrivateFields: false,
-  exposesPrivateFields: false,
-};
+const NO_TRAITS: ClassTraits = { isNative: false, hasPrivateFields: false };
 
-/** `this.#name`, or its form after TypeScript, Babel, SWC or esbuild has compiled it to a WeakMap. */
-const FIELD_ACCESS = /this\.#[\w$]+(?![\w$(])|private_?(?:field_?)?get\w*\)?\(|\.get\(this\)/i;
-/** A function that starts by returning a private field, other than a lazily computed one. */
-const FIELD_GETTER = new RegExp(
-  `^[^{]*\\{\\s*return[\\s\\w.[]*(?:${FIELD_ACCESS.source})(?!\\s*(?:\\?\\?|\\|\\|))`,
-  "i",
-);
+/**
+ * `this.#name`, or its form after TypeScript, Babel, SWC or esbuild has compiled it to a WeakMap.
+ * Private methods hold no state. TypeScript marks their calls with `"m"`.
+ */
+const FIELD_ACCESS =
+  /this\.#[\w$]+(?![\w$(])|private_?(?:field_?)?get\w*\)?\((?![^()]*"m")|\.get\(this\)/i;
+
+/** Symbols that hold no content: the class's name, and the listeners of Node.js's base classes. */
+const BOOKKEEPING: ReadonlySet<PropertyKey> = new Set([
+  Symbol.toStringTag,
+  ...Object.getOwnPropertySymbols(new EventTarget()),
+  ...Object.getOwnPropertySymbols(new EventEmitter()),
+]);
 
 const traitsByPrototype = new WeakMap<object, ClassTraits>();
 
-/** Whether copying the enumerable properties of a class instance would lose its content. */
+/** Exempts an internal class whose private fields are only bookkeeping. */
+export function ignorePrivateFields({ prototype }: { readonly prototype: object }): void {
+  traitsByPrototype.set(prototype, NO_TRAITS);
+}
+
+/** Whether an object's class, or one of its base classes, has private fields. */
+export function hasPrivateFields(instance: object): boolean {
+  return traitsOf(Object.getPrototypeOf(instance)).hasPrivateFields;
+}
+
+/** Whether copying the enumerable properties of a class instance would lose any of its content. */
 export function hasPrivateState(instance: object): boolean {
   const traits = traitsOf(Object.getPrototypeOf(instance));
-  if (traits.exposesPrivateFields || (traits.isNative && types.isProxy(instance))) return true;
-  for (const name in instance) if (Object.hasOwn(instance, name)) return false;
+  if (traits.hasPrivateFields || (traits.isNative && types.isProxy(instance))) return true;
+  const copied = Object.keys(instance);
+  const all = Reflect.ownKeys(instance);
+  if (copied.length > 0)
+    return all.length > copied.length && extraProperty(instance, copied) !== undefined;
   // The copy would be `{}`, which is right only for an instance without any state.
-  if (traits.isNative || traits.hasPrivateFields) return true;
-  if (Reflect.ownKeys(instance).length > 0) return true;
+  if (traits.isNative || all.length > 0) return true;
   return "toJSON" in instance && JSON.stringify(instance) !== "{}";
+}
+
+/** Finds an own property that holds data and is not among those that are `stored`. */
+export function extraProperty(
+  object: object,
+  stored: readonly PropertyKey[],
+): string | symbol | undefined {
+  return Reflect.ownKeys(object).find((name) => {
+    if (BOOKKEEPING.has(name) || stored.includes(name)) return false;
+    const value: unknown = Object.getOwnPropertyDescriptor(object, name)?.value;
+    return value !== undefined && typeof value !== "function";
+  });
 }
 
 /** Whether a function is implemented in native code. */
@@ -59,10 +85,6 @@ function traitsOf(prototype: object): ClassTraits {
     hasPrivateFields:
       base.hasPrivateFields ||
       descriptors.some(({ get, value }) => FIELD_ACCESS.test(sourceOf(get ?? value))),
-    exposesPrivateFields:
-      base.exposesPrivateFields ||
-      FIELD_ACCESS.test(sourceOf(members.get("toJSON")?.value)) ||
-      descriptors.some(({ get }) => FIELD_GETTER.test(sourceOf(get))),
   };
   traitsByPrototype.set(prototype, traits);
   return traits;

@@ -1,6 +1,7 @@
 /** A value keeps its content and its type, or is rejected. */
 import { runInNewContext } from "node:vm";
 import { transformSync } from "esbuild";
+import ts from "typescript";
 import { expect, test } from "vitest";
 import {
   checkStorable,
@@ -26,6 +27,11 @@ test.each([
   "toJSON() { return 'a' }",
   "unit = 'EUR'; #cents = 5; get cents() { return this.#cents }",
   "unit = 'EUR'; #cents = 5; toJSON() { return [this.unit, this.#cents] }",
+  "unit = 'EUR'; #cents = 5; toCents() { return this.#cents }",
+  "x = 1; #id; get id() { return this.#id ??= Math.random() }",
+  "x = 1; #calls = 0; call() { return this.#calls += 1 }",
+  "unit = 'EUR'; [slot] = 5",
+  "unit = 'EUR'; constructor() { Object.defineProperty(this, 'cents', { value: 5 }) }",
 ])("rejects class { %s } with its path and a remedy", (body) => {
   for (const target of ["esnext", "es2020"]) {
     const value = { ids: [instanceOf(body, target)] };
@@ -39,13 +45,38 @@ test.each([
 test.each([
   "",
   "color() { return '#fff' } get isEmpty() { return true } toJSON() { return { ...this } }",
-  "x = 1; #area; get area() { return this.#area ??= this.x ** 2 }",
-  "x = 1; #calls = 0; call() { this.#calls++ }",
+  "x = 1; constructor() { Object.defineProperty(this, 'bound', { value: () => 1 }) }",
   "x = 1; #twice() { return 2 * this.x } get y() { return this.#twice() }",
 ])("copies class { %s }", (body) => {
   const value = instanceOf(body);
   expect(copyValue(value)).toEqual({ ...value });
   expect(copyValue(new Proxy(value, {}))).toEqual({ ...value });
+});
+
+test("copies a class whose private methods TypeScript has compiled", () => {
+  const source = "class Id { x = 1; #twice() { return 2 } y() { return this.#twice() } }; new Id()";
+  const { outputText } = ts.transpileModule(source, { compilerOptions: { target: 7 } });
+  expect(copyValue(runInNewContext(outputText))).toEqual({ x: 1 });
+});
+
+test.each(["Map", "Set", "Date", "RegExp", "Error", "Array"])(
+  "rejects a subclass of %s with private fields, and copies one without",
+  (base) => {
+    const make = (body: string) => runInNewContext(`new (class extends ${base} { ${body} })()`);
+    const value = [make("#zone = 'CET'; zone() { return this.#zone }")];
+    expect(() => copyValue(value)).toThrow(/value\[0\] is .* with private state/);
+    expect(withLegacyRules(() => copyValue(value))).toHaveLength(1);
+    expect(copyValue(make("zone() { return 'CET' }")).constructor.name).toBe(base);
+  },
+);
+
+test.each([
+  [Object.assign(new Error("declined"), { code: 51 }), "code"],
+  [new AggregateError([1], "all"), "errors"],
+  [Object.assign(new Map(), { max: 5 }), "max"],
+  [Object.assign(new (class extends Date {})(), { zone: "CET" }), "zone"],
+])("rejects %s with the property %s", (value, name) => {
+  expect(() => copyValue({ value })).toThrow(`with the property ${name} (copy what you need`);
 });
 
 test.each([new Date(5), /a/, Object.assign(new Error("e"), { code: 1 }), Object("a"), new Map()])(

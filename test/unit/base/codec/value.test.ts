@@ -155,7 +155,6 @@ describe("the value codec", () => {
     ],
     ["errors", [new RangeError("r"), new TypeError("t"), new (class X extends Error {})("x")]],
     ["a renamed error", Object.assign(new Error("e"), { name: "SyntaxError" })],
-    ["an aggregate", new AggregateError([1], "all")],
     ["a cause", new Error("e", { cause: { why: [1] } })],
     ["patterns", [/a\/b/giu, /(?:)/, /[日]/]],
     ["boxed primitives", [Object(1n), Object("s"), Object(-0), Object(false)]],

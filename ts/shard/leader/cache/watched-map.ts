@@ -1,4 +1,5 @@
 /** Change tracking for the Maps of a chunked value. */
+import { ignorePrivateFields } from "../../../base/codec/private-state.ts";
 import { detachString } from "../../../base/codec/text.ts";
 
 /** A query that accesses more entries than this counts as accessing all. */
@@ -95,6 +96,10 @@ export class MapTracking {
  */
 export class WatchedMap extends Map<unknown, unknown> {
   #notes = new MapTracking();
+
+  static {
+    ignorePrivateFields(WatchedMap);
+  }
 
   /** A Map's tracking state. */
   static trackingOf(map: WatchedMap): MapTracking {
