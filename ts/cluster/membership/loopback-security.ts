@@ -4,9 +4,11 @@
  * It uses its user's generated secret. The exception is a cluster that already runs without
  * authentication, as those of 0.4.0 did by default: a port speaks either TLS or plaintext, so such
  * a cluster cannot switch while it runs. A node that has joined a cluster with authentication never
- * falls back, whatever answers at its seeds.
+ * falls back, whatever answers at its seeds. Nothing falls back to another user's port, where the
+ * operating system reveals the owner.
  */
 import { existsSync, readFileSync, rmSync } from "node:fs";
+import { readFile } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
 import { isLoopback, splitAddress } from "../../config/options/admin-settings.ts";
 import type { ClientSettings } from "../../config/options/client-options.ts";
@@ -23,6 +25,9 @@ const GREETING_WAIT_MS = 50;
 const NODE_PROBE_MS = 3_000;
 /** How long a frozen seed can delay `connect`. */
 const CLIENT_PROBE_MS = 1_000;
+
+/** The state of a listening socket in `/proc/net/tcp`. */
+const LISTENING = "0A";
 
 /** Whether a data directory has yet to join its first cluster. */
 type Stage = "new" | "joined";
@@ -86,11 +91,14 @@ function writeStage(dataDir: string, stage: Stage | undefined): void {
 /** The secret for a client without credentials, or `undefined` to connect without one. */
 export async function loopbackClientSecret({
   seeds,
+  insecure,
   connectTimeout,
 }: ClientSettings): Promise<Secrets | undefined> {
+  if (insecure === false) return userSecret();
   const secret = seeds.some(isLoopbackAddress) ? findUserSecret() : undefined;
   if (secret === undefined) return undefined;
-  const protocol = await probeSeeds(seeds, Math.min(CLIENT_PROBE_MS, connectTimeout / 2));
+  const timeoutMs = Math.min(CLIENT_PROBE_MS, connectTimeout / 2);
+  const protocol = await probeSeeds(seeds, timeoutMs, insecure);
   return protocol === "plaintext" ? undefined : secret;
 }
 
@@ -99,15 +107,37 @@ function isLoopbackAddress(address: string): boolean {
 }
 
 /** One seed with TLS decides, because any user can listen on the port of a stopped seed. */
-async function probeSeeds(seeds: readonly string[], timeoutMs: number): Promise<Protocol> {
-  const sockets = seeds.filter(isLoopbackAddress).map((seed) => connect(splitAddress(seed)));
-  const probes = sockets.map(async (socket) => {
+async function probeSeeds(
+  seeds: readonly string[],
+  timeoutMs: number,
+  trustsAnyUser = false,
+): Promise<Protocol> {
+  const targets = seeds
+    .filter(isLoopbackAddress)
+    .map(splitAddress)
+    .map((address) => ({ ...address, socket: connect(address) }));
+  const probes = targets.map(async ({ socket, port }) => {
     const protocol = await probe(socket, timeoutMs);
-    if (protocol === "tls") for (const other of sockets) other.destroy();
-    return protocol;
+    if (protocol === "tls") for (const other of targets) other.socket.destroy();
+    const isSuspect = protocol === "plaintext" && !trustsAnyUser && (await isForeignPort(port));
+    return isSuspect ? "unknown" : protocol;
   });
   const found = await Promise.all(probes);
   return (["tls", "plaintext"] as const).find((one) => found.includes(one)) ?? "unknown";
+}
+
+/** Whether Linux shows a listener that belongs to neither this user nor root, as Docker's do. */
+async function isForeignPort(port: number): Promise<boolean> {
+  const read = (name: string) => readFile(`/proc/net/${name}`, "utf8").catch(() => "");
+  const tables = await Promise.all(["tcp", "tcp6"].map(read));
+  return tables
+    .join("\n")
+    .split("\n")
+    .some((line) => {
+      const [, local = "", , state, , , , uid] = line.trim().split(/\s+/);
+      if (state !== LISTENING || Number.parseInt(local.slice(-4), 16) !== port) return false;
+      return ![0, process.geteuid?.()].includes(Number(uid));
+    });
 }
 
 /**

@@ -26,6 +26,12 @@ export interface ClientOptions
   readonly clientSecret?: string | readonly string[] | undefined;
   /** The members' `secret`, instead of `clientSecret`. `RAFT_KV_SECRET` */
   readonly secret?: string | readonly string[] | undefined;
+  /**
+   * Without credentials, a client on loopback uses its user's generated secret, unless the seeds
+   * are that user's and have no authentication. `true` also accepts such seeds of other users, and
+   * `false` accepts none. `RAFT_KV_INSECURE`
+   */
+  readonly insecure?: boolean | undefined;
   /** Milliseconds for which `connect` retries unreachable seeds. Default 5000. */
   readonly connectTimeout?: number | undefined;
   /**
@@ -47,6 +53,7 @@ const CREDENTIALS = ["clientSecret", "secret", "tls"] as const;
 const OPTION_NAMES: readonly (keyof ClientOptions)[] = [
   "seeds",
   ...CREDENTIALS,
+  "insecure",
   "clusterName",
   "connectTimeout",
   "localReads",
@@ -65,11 +72,11 @@ export function resolveClientOptions(
 ): ClientSettings {
   checkOptions(options, OPTION_NAMES, "client option");
   return validateInput("INVALID_OPTION", "The options of connect", () => {
-    const { clusterName, logger, logLevel, traceArguments } = options;
-    const { RAFT_KV_CLUSTER, RAFT_KV_LOG_LEVEL } = environment;
+    const { insecure, clusterName, logger, logLevel, traceArguments } = options;
+    const { RAFT_KV_INSECURE, RAFT_KV_CLUSTER, RAFT_KV_LOG_LEVEL } = environment;
     const common = resolveNodeOptions(
-      { dataDir: ":memory:", clusterName, logger, logLevel, traceArguments },
-      { RAFT_KV_CLUSTER, RAFT_KV_LOG_LEVEL },
+      { dataDir: ":memory:", insecure, clusterName, logger, logLevel, traceArguments },
+      { RAFT_KV_INSECURE, RAFT_KV_CLUSTER, RAFT_KV_LOG_LEVEL },
     );
     return Object.freeze({
       ...common,

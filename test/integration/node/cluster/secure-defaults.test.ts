@@ -1,4 +1,5 @@
 /** Ports without configured credentials admit only the node's own user. */
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { createServer } from "node:net";
@@ -69,6 +70,10 @@ describe("the admin server", () => {
       expect(await raftKv(get)).toMatchObject({ code: 1, errors: expect.stringContaining(name) });
       expect(await raftKv([...get, "--token-file", file])).toMatchObject({ output: "10\n" });
     });
+
+    const dump = join(scratchDirectory(), "dump.json");
+    await raftKv(["sysdump", dump, "--connect", address]);
+    expect(statSync(dump).mode & 0o777).toBe(0o600);
 
     const token = readFileSync(file, "utf8");
     await node.close();
@@ -171,6 +176,33 @@ describe("a cluster that ran without authentication", () => {
       await expectClosed(addresses);
     }
   });
+
+  it("is refused by a client with insecure: false", async () => {
+    const seeds = await freeAddresses(1);
+    await openNode({ listen: seeds[0], insecure: true });
+    await newClient(seeds);
+    await expectCode(() => newClient(seeds, { insecure: false }), "INVALID_OPTION");
+  });
+
+  // Only root can start a process as another user.
+  it.runIf(process.platform === "linux" && process.geteuid?.() === 0)(
+    "is not trusted behind another user's port",
+    async () => {
+      const [open, foreign] = (await freeAddresses(2)) as [string, string];
+      await openNode({ listen: open, insecure: true });
+      const [to, from] = [open, foreign].map((address) => address.split(":")[1]);
+      const source = `process.setuid(65534);
+        net.createServer((socket) => {
+          stream.pipeline(socket, net.connect(${to}, "127.0.0.1"), socket, () => {});
+        }).listen(${from}, "127.0.0.1", () => console.log("listening"));`;
+      const proxy = spawn(process.execPath, ["-e", source]);
+      onTestFinished(() => void proxy.kill());
+      await once(proxy.stdout, "data");
+      await openNode({ listen: "127.0.0.1:0" });
+      await expectCode(() => newClient([foreign]), "INVALID_OPTION");
+      await newClient([foreign], { insecure: true });
+    },
+  );
 
   it("closes at once if it has a single node", async () => {
     const seeds = await freeAddresses(1);

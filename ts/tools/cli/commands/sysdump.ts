@@ -1,5 +1,6 @@
 /** `raft-kv sysdump` */
 import { writeFileSync } from "node:fs";
+import { PRIVATE_FILE } from "../../../admin/backup-file/permissions.ts";
 import type { Json } from "../../../admin/types.ts";
 import { toPrintableJson } from "../../../base/escape.ts";
 import { type CliCommand, EXIT } from "../command.ts";
@@ -21,7 +22,7 @@ export const sysdump: CliCommand = {
     }
     const text = `${toPrintableJson(dump, 2)}\n`;
     try {
-      writeFileSync(file, text);
+      writeFileSync(file, text, { mode: PRIVATE_FILE });
     } catch (error) {
       const message = `${file} cannot be written: ${(error as Error).message}`;
       throw new CallFailed("INVALID_ARGUMENT", message, "fix");
