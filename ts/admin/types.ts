@@ -108,8 +108,8 @@ export interface ClientProcess extends CallsView {
   readonly inFlight: number;
 }
 
-/** A client, or a process of a shared node. Those of older releases have only a name and a kind. */
-export interface ClientView extends Partial<ClientProcess> {
+/** A client, or a process of a shared node. */
+export interface ClientView extends ClientProcess {
   readonly name: string;
   readonly kind: "client" | "shared";
 }

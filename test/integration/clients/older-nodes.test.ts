@@ -1,24 +1,28 @@
-/** Feature levels in a cluster with a node of the base level. */
+/**
+ * The gates for peers of 0.4.0 and the refusal of older ones, on this release with altered messages.
+ * `scripts/test-upgrade.mjs` mixes real builds.
+ */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
 import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
 import { createNode, openStore, type RaftKVNode } from "../../../ts/index.ts";
-import { openQueue } from "../../../ts/parts/index.ts";
+import { PROBE_CALL, ROUTES_CALL } from "../../../ts/node/client/route-server.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { newClient, ONE_SHARD, startMembers } from "./members.ts";
 
-/** Starts a node that describes itself as 0.2.0 does. */
-async function joinAsOlder(seed: string): Promise<RaftKVNode> {
+const ADVICE = { code: "CLUSTER_MISMATCH", message: expect.stringContaining("stop all nodes") };
+
+/** Starts a node that describes itself as 0.4.0 does, or with a lower level. */
+async function joinAsOlder(seed: string, featureLevel = 3): Promise<RaftKVNode> {
   const members = ClusterMember.prototype as unknown as { description(): JoiningNode };
   const { description } = members;
   const dataDir = scratchDirectory();
   const spy = vi.spyOn(members, "description").mockImplementation(function (this: unknown) {
     const own = description.call(this);
-    const { featureLevel: _, ...older } = own;
-    return own.zone === "older" ? { ...older, version: "0.2.0" } : own;
+    return own.zone === "older" ? { ...own, featureLevel, version: "0.4.0" } : own;
   });
   const node = createNode({
     ...QUICK,
@@ -72,59 +76,6 @@ it("an application starts during a rolling upgrade, and only option changes wait
   });
 });
 
-it("a queue stores JSON with repeated references as JSON while an older node remains", async () => {
-  const { member, seeds } = await startMembers(1);
-  await joinAsOlder(seeds[0]!);
-  const queue = await openQueue<object[]>("jobs", { kv: member.kv });
-  const { id } = await queue.add(Array(2).fill({ x: 1 }));
-  const { data } = (await queue.get(id))!;
-  expect(data).toEqual([{ x: 1 }, { x: 1 }]);
-  expect(data[0]).not.toBe(data[1]);
-});
-
-it("a queue refuses what an older node would ignore, and keeps working", async () => {
-  const { member, seeds } = await startMembers(1);
-  await joinAsOlder(seeds[0]!);
-  const queue = await openQueue("jobs", { kv: member.kv });
-  const calls = [
-    queue.add(0, { timeout: 1 }),
-    queue.addMany([{ data: 0, keepId: 0 }]),
-    (async () => queue.addCommand(0, { timeout: 1 }))(),
-    queue.setLimits({ concurrency: 1 }),
-    queue.cancel("1"),
-    queue.drain(),
-    queue.add(0, { attempts: 1 }),
-  ];
-  const outcomes = await Promise.all(
-    calls.map((call) =>
-      call.then(
-        () => "done",
-        ({ code }) => code,
-      ),
-    ),
-  );
-  expect(outcomes).toEqual([...Array(6).fill("UPGRADE_REQUIRED"), "done"]);
-  await using _ = queue.work(({ postpone }) => postpone(1));
-  await expect
-    .poll(() => queue.get("1"))
-    .toMatchObject({ stack: expect.stringContaining("0.4.0") });
-});
-
-it.each(["timeout", "keepId", "limit"])(
-  "of a queue's features, a %s rules out a downgrade",
-  async (name) => {
-    const { member } = await startMembers(1);
-    const queue = await openQueue("jobs", { kv: member.kv });
-    await queue.add(0, { backoff: 60_000 });
-    await using _ = queue.work(() => Promise.reject(new Error("failed")));
-    await expect.poll(() => queue.counts()).toMatchObject({ delayed: 1 });
-    expect([await queue.cancel("1"), await queue.drain()]).toEqual([true, 0]);
-    expect(coreOf(member).features.isEnabled(2)).toBe(false);
-    await (name === "limit" ? queue.setLimits({ concurrency: 1 }) : queue.add(0, { [name]: 5 }));
-    expect(coreOf(member).features.isEnabled(3)).toBe(true);
-  },
-);
-
 it("a client enables a feature level, and a node below it is then refused", async () => {
   const { member, seeds } = await startMembers(2);
   const { features } = gatewayCoreOf(await newClient(seeds));
@@ -138,10 +89,26 @@ it("a client enables a feature level, and a node below it is then refused", asyn
   });
 });
 
-it("a node announces its level again after an older seed has dropped it", async () => {
-  const core = coreOf((await startMembers(1)).member);
-  const { featureLevel, ...node } = core.fleet.nodes.get(core.nodeId)!;
+it("a client of 0.4.0 that asks for its levels does not enable transactions", async () => {
+  const { member, seeds } = await startMembers(1);
+  const { calls } = gatewayCoreOf(await newClient(seeds));
+  const { nodeId, features } = coreOf(member);
+  for (const level of [2, 3])
+    expect(await calls.call(nodeId, { type: "enableTransactions", level }, 30_000)).toBe(level);
+  expect(await features.mayHaveTransactions()).toBe(false);
+});
+
+it("a client from before 0.4.0 is refused with advice, also when it probes again", async () => {
+  const { member, seeds } = await startMembers(1);
+  const { calls } = gatewayCoreOf(await newClient(seeds));
+  for (const type of [ROUTES_CALL, PROBE_CALL])
+    await expect(calls.call(coreOf(member).nodeId, { type }, 30_000)).rejects.toMatchObject(ADVICE);
+});
+
+it("a client refuses a member from before 0.4.0 with advice", async () => {
+  const { member, seeds } = await startMembers(1);
+  const core = coreOf(member);
+  const node = { ...core.fleet.nodes.get(core.nodeId)!, featureLevel: 2 };
   await core.fleetCommand({ type: "joinNode", node, now: Date.now() });
-  await expect.poll(() => core.fleet.nodes.get(core.nodeId)?.featureLevel).toBe(FEATURE_LEVEL);
-  expect(featureLevel).toBe(FEATURE_LEVEL);
+  await expect(newClient(seeds)).rejects.toMatchObject(ADVICE);
 });

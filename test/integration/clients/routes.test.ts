@@ -186,7 +186,11 @@ it("gets no unchanged routes, and older ones only from the confirmed leader", as
   await waitForPlacement(nodes);
   const { calls } = lifecycleOf((await newClient(seeds)) as RaftKVNode).gateway().core;
   const ask = async (node: RaftKVNode, fleet: unknown) => {
-    const reply = await calls.call(coreOf(node).nodeId, { type: ROUTES_CALL, fleet }, 30_000);
+    const reply = await calls.call(
+      coreOf(node).nodeId,
+      { type: ROUTES_CALL, fleet, process: {} },
+      30_000,
+    );
     return (reply as RoutesReply).fleet;
   };
   await eventually("a reply without contents", async () => {

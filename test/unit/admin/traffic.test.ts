@@ -110,7 +110,7 @@ test("calls from before any member took reports are dropped", async () => {
 
 test("a member with many clients asks for fewer reports", async () => {
   const member = new Member();
-  for (let at = 1; at < 1_000; at++) member.registry.heard(CLIENT + at, undefined);
+  for (let at = 1; at < 1_000; at++) member.registry.heard(CLIENT + at, {});
   const { work, counted } = clientOf([member]);
   await work(11);
   expect([member.received, counted()]).toEqual([3, 11]);

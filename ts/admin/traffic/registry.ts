@@ -2,6 +2,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
 import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import { outdatedError } from "../../cluster/placement/feature-level.ts";
 import type { ClientProcess, ClientView } from "../types.ts";
 import { addCounts, type CallCounts, parseCount, parseCounts } from "./counts.ts";
 
@@ -38,7 +39,7 @@ export interface ClientsReport {
 }
 
 interface Entry {
-  readonly process: ClientProcess | null;
+  readonly process: ClientProcess;
   /** By `performance.now()`. */
   readonly heardAt: number;
 }
@@ -58,13 +59,23 @@ export class ClientRegistry {
   /** The last report of each client. It outlasts the connection, since a retry may follow. */
   private readonly sequences = new Map<number, number>();
 
+  /** The clients that were refused. One of 0.3.0 shows the reason only if its probe fails too. */
+  private readonly outdated = new Map<number, true>();
+
   constructor(calls: Pick<NodeRpc, "handle" | "onClientGone">) {
     calls.handle(REPORT_CALL, (report, { node }) => this.take(node, report), { fromClients: true });
     calls.onClientGone((client) => this.connected.delete(client));
   }
 
-  /** Notes that a client is connected. Older releases do not describe their process. */
+  /** @throws `CLUSTER_MISMATCH` if the client is known to run a release before 0.4.0 */
+  checkRelease(client: number): void {
+    if (this.outdated.has(client)) throw outdatedError("this process");
+  }
+
+  /** Notes that a client is connected. Those before 0.4.0 describe no process, and are refused. */
   heard(client: number, process: unknown): void {
+    if (process === undefined) setNewest(this.outdated, client, true);
+    this.checkRelease(client);
     const heardAt = performance.now();
     setNewest(this.connected, client, { process: parseProcess(process), heardAt });
     for (const [oldest, entry] of this.connected) {
@@ -81,8 +92,7 @@ export class ClientRegistry {
       const name = `client-${client.toString(36)}`;
       // A client that stops calling also stops reporting.
       const isIdle = now - heardAt > 2.5 * this.intervalMs();
-      const described = process && (isIdle ? { ...process, callsPerSecond: 0 } : process);
-      return { name, kind: kindOf(client), ...described };
+      return { name, kind: kindOf(client), ...process, ...(isIdle && { callsPerSecond: 0 }) };
     });
     return { ids: current.map(([client]) => client), shown: busiest(views) };
   }
@@ -107,9 +117,8 @@ export class ClientRegistry {
 
 /** The `CLIENTS_SHOWN_MAX` clients with the most calls per second, busiest first. */
 export function busiest(clients: readonly ClientView[]): ClientView[] {
-  const rate = ({ callsPerSecond = 0 }: ClientView) => callsPerSecond;
   return clients
-    .toSorted((a, b) => rate(b) - rate(a) || (a.name < b.name ? -1 : 1))
+    .toSorted((a, b) => b.callsPerSecond - a.callsPerSecond || (a.name < b.name ? -1 : 1))
     .slice(0, CLIENTS_SHOWN_MAX);
 }
 
@@ -127,9 +136,8 @@ function setNewest<Value>(map: Map<number, Value>, client: number, value: Value)
   if (map.size > CLIENTS_REMEMBERED_MAX) map.delete(map.keys().next().value as number);
 }
 
-function parseProcess(given: unknown): ClientProcess | null {
-  if (typeof given !== "object" || given === null) return null;
-  const fields = given as Record<keyof ClientProcess, unknown>;
+function parseProcess(given: unknown): ClientProcess {
+  const fields = Object(given) as Record<keyof ClientProcess, unknown>;
   const text = (value: unknown) =>
     typeof value === "string" && value.length <= TEXT_LENGTH_MAX ? value : "";
   return {

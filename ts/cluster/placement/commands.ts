@@ -52,7 +52,7 @@ export type FleetCommand =
   | { readonly type: "adoptStray"; readonly group: number; readonly node: number }
   /** Enables transactions for good. Refused unless all nodes support them. */
   | { readonly type: "enableTransactions" }
-  /** Enables a level above the base level for good. Refused unless all nodes have it. */
+  /** Enables a level above the first for good. Refused unless all nodes have it. */
   | { readonly type: "enableFeatureLevel"; readonly level: number }
   /** Sets the next target of at most `limit` misplaced groups. */
   | { readonly type: "balance"; readonly limit: number }

@@ -3,16 +3,22 @@
  *
  * | Level | Release | Adds |
  * |---|---|---|
- * | 0 | before the oldest supported peer | appears only in stored fleet state |
+ * | 0 | 0.1.0, and 0.2.0 with directory format 5 | |
  * | 1 | 0.2.0 with directory format 7 | transactions and ordered keyspaces |
  * | 2 | 0.3.0 | feature levels, and jobs with values that are not JSON |
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
  * | 4 | 0.5.0 | levels that leave transactions off |
+ *
+ * Levels below the base level remain in stored fleet state: in logs, and for nodes that have been
+ * down since an upgrade that stopped all nodes.
  */
+import { RaftKVError } from "../../base/errors.ts";
 import type { FleetNode, FleetState } from "./state.ts";
 
-/** The level of the oldest release that can share a cluster with this one. */
-export const BASE_FEATURE_LEVEL = 1;
+/** The level that transactions need. */
+export const FIRST_FEATURE_LEVEL = 1;
+/** The level of 0.4.0, the oldest release that can share a cluster with this one. */
+export const BASE_FEATURE_LEVEL = 3;
 /** The level from which members report their load for the automatic policy. Never enabled for it. */
 export const AUTOMATIC_POLICY_LEVEL = 3;
 /** The level of this release. */
@@ -20,18 +26,14 @@ export const FEATURE_LEVEL = 4;
 /** Up to this level, that of 0.4.0, enabling a level also enables transactions. Logs replay so. */
 export const LAST_LEVEL_WITH_TRANSACTIONS = 3;
 
-/**
- * Announced beside the level, because base-level nodes read these instead. Every node that passes
- * the handshake has all of them.
- */
+/** For each level, the lowest level of its release's peers. Logs replay with these numbers. */
+const LOWEST_PEER: Readonly<Record<number, number>> = { 1: 0, 2: 1, 3: 1, 4: 3 };
+
+/** Announced beside the level, because the fleet's rules read them, also in 0.4.0. */
 export const BASE_LEVEL_FLAGS = {
   keepsShards: true,
-  endsLives: true,
-  knowsAlarms: true,
   keepsInMemory: true,
-  adoptsStrays: true,
   placesSafely: true,
-  fencesSessions: true,
   supportsTransactions: true,
 } as const;
 
@@ -40,19 +42,37 @@ export type Release = Pick<FleetNode, "featureLevel" | "supportsTransactions">;
 
 /** The level that a node announced when it last joined. */
 export function featureLevelOf({ featureLevel, supportsTransactions }: Release): number {
-  return supportsTransactions ? (featureLevel ?? BASE_FEATURE_LEVEL) : 0;
+  return supportsTransactions ? (featureLevel ?? FIRST_FEATURE_LEVEL) : 0;
+}
+
+/** Whether a node last joined with a release before 0.4.0. */
+export function isOutdated(node: Release): boolean {
+  return featureLevelOf(node) < BASE_FEATURE_LEVEL;
+}
+
+/** The refusal of a peer from before 0.4.0. */
+export function outdatedError(peer: string): RaftKVError {
+  const message =
+    `${peer} runs a release before raft-kv 0.4.0, from which no rolling upgrade works: stop all ` +
+    "nodes and clients, then start them with the new release. See docs/operations/upgrades.md";
+  return new RaftKVError("CLUSTER_MISMATCH", message, { outcome: "not applied" });
+}
+
+/** Checks a member that has just answered. @throws `CLUSTER_MISMATCH` if it is outdated */
+export function checkPeerRelease(member: FleetNode | undefined): void {
+  if (member !== undefined && isOutdated(member)) throw outdatedError(member.name);
 }
 
 /**
- * The nodes, reachable or not, that keep a level from being enabled. A node at level 0 cannot
- * connect until it is upgraded, so it counts only where base-level replicas count it too.
+ * The nodes, reachable or not, that keep a level from being enabled. A node that cannot connect to
+ * that level's release until it is upgraded does not count.
  */
 export function nodesBlocking(nodes: Iterable<FleetNode>, level: number): FleetNode[] {
-  const lowest = level > BASE_FEATURE_LEVEL ? BASE_FEATURE_LEVEL : 0;
+  const lowest = LOWEST_PEER[level] ?? BASE_FEATURE_LEVEL;
   return [...nodes].filter((it) => featureLevelOf(it) >= lowest && featureLevelOf(it) < level);
 }
 
 /** The level that the cluster relies on. Nodes below it cannot join. It never falls. */
 export function enabledFeatureLevel({ featureLevel, transactionsEnabled }: FleetState): number {
-  return featureLevel ?? (transactionsEnabled ? BASE_FEATURE_LEVEL : 0);
+  return featureLevel ?? (transactionsEnabled ? FIRST_FEATURE_LEVEL : 0);
 }

@@ -18,8 +18,8 @@ import type {
   SetGroupOptions,
 } from "./commands.ts";
 import {
-  BASE_FEATURE_LEVEL,
   enabledFeatureLevel,
+  FIRST_FEATURE_LEVEL,
   LAST_LEVEL_WITH_TRANSACTIONS,
   nodesBlocking,
 } from "./feature-level.ts";
@@ -69,7 +69,7 @@ const PLACING_COMMANDS: readonly FleetCommand["type"][] = ["addGroup", "renewGro
 
 /**
  * Applies a command, and records the first time that the safe placement rules change a result.
- * Until then, nodes of an older release can still join.
+ * The flag admitted nodes of 0.2.0 (format 5) until then, and is part of the checksummed state.
  */
 function applyAndTrackRules(state: FleetState, command: FleetCommand): Outcome {
   const [reply, next] = applyFleetCommand(state, command);
@@ -135,21 +135,21 @@ function refuseUnknownCommand(state: FleetState): Outcome {
   return refuse(state, "INVALID_OPTION", "not a command of the fleet");
 }
 
-/** An older node applies this command too, so the refusal must be the one that it computes. */
+/** A node of 0.4.0 applies this command too, so the refusal must be the one that it computes. */
 function enableFeatureLevel(state: FleetState, level: number): Outcome {
   if (nodesBlocking(state.nodes.values(), level).length > 0) return refuseUnknownCommand(state);
   if (level <= enabledFeatureLevel(state)) return [{ ok: true }, state];
-  const raised = level > BASE_FEATURE_LEVEL && { featureLevel: level };
+  const raised = level > FIRST_FEATURE_LEVEL && { featureLevel: level };
   const implied = level <= LAST_LEVEL_WITH_TRANSACTIONS && { transactionsEnabled: true as const };
   return [{ ok: true }, { ...state, ...implied, ...raised }];
 }
 
-/** Transactions need the base level, which a higher level includes. */
+/** Transactions need the first level, which a higher level includes. */
 function enableTransactions(state: FleetState): Outcome {
   if (enabledFeatureLevel(state) > LAST_LEVEL_WITH_TRANSACTIONS) {
     return [{ ok: true }, { ...state, transactionsEnabled: true }];
   }
-  return enableFeatureLevel(state, BASE_FEATURE_LEVEL);
+  return enableFeatureLevel(state, FIRST_FEATURE_LEVEL);
 }
 
 function answerFleetQuery(state: FleetState, query: FleetQuery): FleetAnswer {

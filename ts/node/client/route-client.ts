@@ -6,6 +6,7 @@ import { Deadline, ENDED, pause, withinDeadline } from "../../base/flow/deadline
 import { asError, type CallSettings } from "../../calls/call.ts";
 import type { AddressReply, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { forEachSeed } from "../../cluster/membership/joining.ts";
+import { checkPeerRelease } from "../../cluster/placement/feature-level.ts";
 import type { Core } from "../core/core.ts";
 import type { MetadataSource } from "../core/metadata-feed.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
@@ -112,6 +113,7 @@ export class RouteClient implements MetadataSource {
     if (directory?.image) keyspaces.readDirectory(directory.image);
     if (directory) known.directory = directory.version;
     core.client.leaderAppeared();
+    checkPeerRelease(core.fleet.nodes.get(member));
   }
 
   /** The known members in the order in which to ask them: rotating, with unreachable ones last. */
@@ -151,6 +153,7 @@ export class RouteClient implements MetadataSource {
       return node;
     } catch (cause) {
       core.checkOpen();
+      if (asError(cause).code === "CLUSTER_MISMATCH") throw cause;
       if (!core.fleet.nodes.has(node)) core.engine.forgetNode(node);
       const message =
         `a seed answered, but not at the address that it advertises (${address}): ` +

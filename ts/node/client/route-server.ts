@@ -32,7 +32,7 @@ export interface RoutesVersion extends StateVersion {
   readonly digest: string;
 }
 
-/** The optional part of a request, which release 0.2.0 ignores. */
+/** The optional part of a request. */
 export interface RoutesLookup {
   /** A keyspace that the reply must include if it exists, or `null` for all keyspaces. */
   readonly find?: string | null;
@@ -79,7 +79,7 @@ export class RouteServer {
       checkKeyspaceName(keyspace);
       return access.shards(keyspace);
     };
-    calls.handle(PROBE_CALL, () => this.checkServing(), open);
+    calls.handle(PROBE_CALL, (_, { node }) => this.checkServing(node), open);
     calls.handle(ROUTES_CALL, (known, { node }) => this.routes(known, node), open);
     calls.handle(DESCRIBE_SHARDS_CALL, describeShards, open);
     calls.onClientGone((client) => this.subscribers.delete(client));
@@ -87,14 +87,15 @@ export class RouteServer {
   }
 
   /** A member without storage no longer follows the cluster. */
-  private checkServing(): void {
+  private checkServing(client: number): void {
+    this.core.clients.checkRelease(client);
     if (this.core.storageFailure === undefined) return;
     throw new RaftKVError("NOT_ACTIVE", "this member's storage has failed");
   }
 
   private async routes(known: RpcMessage, client: number): Promise<RoutesReply> {
     const { core, keyspaces } = this;
-    this.checkServing();
+    this.checkServing(client);
     core.clients.heard(client, known.process);
     if (known.find !== undefined) await this.lookUp(known.find);
     if (this.subscribers.size === 0) this.outline = this.currentOutline();

@@ -4,12 +4,8 @@ import { CallReporter } from "../../admin/traffic/reporter.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { Coordinator } from "../../calls/transactions/coordinator.ts";
 import type { CommandSender } from "../../calls/write/commands.ts";
-import { featureLevelOf } from "../../cluster/placement/feature-level.ts";
 import type { FleetState } from "../../cluster/placement/state.ts";
 import type { KeyspacesPort, SharedMember } from "./ports.ts";
-
-/** Members below this feature level do not take reports. */
-const REPORTS_LEVEL = 3;
 
 /** The parts of `Core` that count or report calls. */
 interface CallingNode {
@@ -44,10 +40,9 @@ export function reportCalls(core: CallingNode): CallReporter {
   return new CallReporter({
     calls: core.calls,
     members: () =>
-      [...core.fleet.nodes.values()]
-        .filter((node) => featureLevelOf(node) >= REPORTS_LEVEL)
-        .map(({ id }) => id)
-        .filter((id) => core.sharedMember === undefined || id === core.sharedMember.node),
+      [...core.fleet.nodes.keys()].filter(
+        (id) => core.sharedMember === undefined || id === core.sharedMember.node,
+      ),
     isReachable: (member) => core.controller.isReachable(member),
     counts: () => {
       core.keyspaces?.timeNextQueries();

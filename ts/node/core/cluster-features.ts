@@ -8,17 +8,19 @@ import {
   BASE_FEATURE_LEVEL,
   enabledFeatureLevel,
   FEATURE_LEVEL,
+  FIRST_FEATURE_LEVEL,
   featureLevelOf,
+  isOutdated,
   nodesBlocking,
 } from "../../cluster/placement/feature-level.ts";
 import type { FleetNode } from "../../cluster/placement/state.ts";
 
-/** Asks a member to enable a level for a client. Base-level members neither read nor return one. */
+/** Asks a member to enable a level for a client, and returns that level. */
 const ENABLE_CALL = "enableTransactions";
 /** The levels that a client may ask for. */
 const LEVELS = Array.from({ length: FEATURE_LEVEL }, (_, below) => below + 1);
 /** Takes the place of a level in a request to enable transactions. */
-const TRANSACTIONS = 1;
+const TRANSACTIONS = FIRST_FEATURE_LEVEL;
 
 /** Dependencies of `ClusterFeatures`. */
 export interface ClusterFeaturesPorts {
@@ -34,12 +36,12 @@ export interface ClusterFeaturesPorts {
 /**
  * The feature level as members, their shard leaders and clients see it.
  *
- * - A message that an older member would reject or ignore needs `isSupported`.
- * - Anything that an older member would misread in a log or snapshot needs `isEnabled`, after
+ * - A message that a member of 0.4.0 would reject or ignore needs `isSupported`.
+ * - Anything that such a member would misread in a log or snapshot needs `isEnabled`, after
  *   `require`. Enabling a level rules out a downgrade, so it waits for the first use.
  * - Transactions have a switch of their own, which also waits for the first use. Until then a
  *   backup needs no cut, so it survives a failover without starting over.
- * - Clients announce no level. Members must keep serving those of the base level.
+ * - Clients announce no level. Members must keep serving those of 0.4.0.
  */
 export class ClusterFeatures {
   private readonly core: NodeContext;
@@ -59,17 +61,19 @@ export class ClusterFeatures {
     this.ports = ports;
     const enableForClient = async (asked: unknown) => {
       const level = LEVELS.find((known) => known === asked) ?? TRANSACTIONS;
-      await (level === TRANSACTIONS ? this.enableTransactions() : this.require(level));
+      if (level === TRANSACTIONS) await this.enableTransactions();
+      // Clients of 0.4.0 ask for levels that every member has.
+      else if (level > BASE_FEATURE_LEVEL) await this.require(level);
       return level;
     };
     core.calls.handle(ENABLE_CALL, ({ level }) => enableForClient(level), { fromClients: true });
   }
 
-  /** Whether every member has a level. Until it is enabled, an older node may still join. */
+  /** Whether every member has a level. Until it is enabled, a node of 0.4.0 may still join. */
   isSupported(level: number): boolean {
     const { nodes } = this.core.fleet;
     if (this.supported?.nodes !== nodes) {
-      const levels = Array.from(nodes.values(), featureLevelOf).filter((it) => it > 0);
+      const levels = [...nodes.values()].filter((it) => !isOutdated(it)).map(featureLevelOf);
       this.supported = { nodes, level: levels.length === 0 ? 0 : Math.min(...levels) };
     }
     return this.supported.level >= level || this.isEnabled(level);
@@ -124,7 +128,7 @@ export class ClusterFeatures {
   }
 
   /**
-   * Locks older releases out of a member's directory. The fleet's refusal is not enough: a
+   * Locks the releases below the enabled level out of a member's directory. The fleet's refusal is not enough: a
    * downgraded member's own replica would accept its join, and it would keep voting.
    */
   fleetChanged(): void {
@@ -156,13 +160,13 @@ export class ClusterFeatures {
     this.confirmed = Math.max(this.confirmed, level);
   }
 
-  /** Repeats only if an older node joins between the check and the command. The next check fails. */
+  /** Repeats only if a node below the level joins after the check. The next check then fails. */
   private async askFleet(level: number): Promise<void> {
     for (;;) {
       const nodes = await this.ports.latestNodes();
       const older = nodesBlocking(nodes, level);
-      // After an upgrade by stopping all nodes, a node that is still down blocks only level 1.
-      const target = older.length === 0 ? level : Math.max(level, BASE_FEATURE_LEVEL + 1);
+      // A node of 0.1.0 or 0.2.0 (format 5) that is still down blocks only level 1.
+      const target = older.length === 0 ? level : Math.max(level, FIRST_FEATURE_LEVEL + 1);
       if (nodesBlocking(nodes, target).length > 0) throw upgradeRequired(older);
       if (target !== TRANSACTIONS) {
         const { ok } = await this.core.fleetRequest({ type: "enableFeatureLevel", level: target });
@@ -185,7 +189,7 @@ export class ClusterFeatures {
       try {
         const timeout = DEFAULT_CALL_MS + OWN_CALL.timeout;
         const reply = await core.calls.call(member.id, { type: ENABLE_CALL, level }, timeout);
-        if ((typeof reply === "number" ? reply : BASE_FEATURE_LEVEL) >= level) return;
+        if (reply === level) return;
         throw upgradeRequired([member]);
       } catch (error) {
         core.checkOpen();

@@ -27,8 +27,8 @@ export interface StatusRequest {
   readonly sync: SystemGroup | undefined;
   /** The modules that the caller has bound. */
   readonly modules: BoundModules;
-  /** Whether the caller would wait out read leases after a takeover. Older releases do not. */
-  readonly honoursLeases?: true;
+  /** Without it, a member of 0.4.0 grants clients no read lease. */
+  readonly honoursLeases: true;
 }
 
 interface Image {

@@ -65,12 +65,24 @@ test("a feature level is enabled once all nodes have it, and then keeps older no
   expect(fleet.join(3, ["m"], 1, "z", upgraded)).toEqual({ ok: true });
 });
 
-test("a node from before the base level, which cannot connect, does not block a higher level", () => {
+test("a node from before level 1, which cannot connect, does not block a higher level", () => {
   const fleet = Fleet.of(1, 2);
   fleet.join(1, ["m"], 2, "z", { ...NEW, supportsTransactions: true, featureLevel: 2 });
   expect(fleet.send({ type: "enableTransactions" })).toMatchObject({ ok: false });
   expect(fleet.send({ type: "enableFeatureLevel", level: 2 })).toEqual({ ok: true });
   expect(fleet.state.transactionsEnabled).toBe(true);
+});
+
+test("a node of 0.4.0 blocks level 4, but one of 0.3.0, which cannot connect, does not", () => {
+  const fleet = Fleet.of(1, 2);
+  const at = (featureLevel: number) =>
+    ({ ...NEW, supportsTransactions: true, featureLevel }) as const;
+  fleet.join(1, ["m"], 2, "z", at(4));
+  fleet.join(2, ["m"], 2, "z", at(3));
+  expect(fleet.send({ type: "enableFeatureLevel", level: 4 })).toMatchObject({ ok: false });
+  fleet.join(2, ["m"], 3, "z", at(2));
+  expect(fleet.send({ type: "enableFeatureLevel", level: 3 })).toMatchObject({ ok: false });
+  expect(fleet.send({ type: "enableFeatureLevel", level: 4 })).toEqual({ ok: true });
 });
 
 test("level 4 leaves transactions off until they are enabled, even beside a node that is down", () => {
