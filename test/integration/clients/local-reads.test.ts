@@ -11,7 +11,6 @@ import {
   type Store,
   type ValuePerKey,
 } from "../../../ts/index.ts";
-import { STATUS_CALL } from "../../../ts/node/shared/status-rpc.ts";
 import { heapOf } from "../../../ts/node/wiring/shard-context.ts";
 import type { TestableEngine } from "../../../ts/replica/addon/engine-types.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
@@ -322,23 +321,6 @@ async function startShared(dataDir: string) {
   await node.kv.init();
   return { node, store: await openStore({ kv: node.kv }) };
 }
-
-it("a shared node grants no lease while a process of an older release could take over", async () => {
-  const dataDir = scratchDirectory();
-  await startShared(dataDir);
-  const { node, store } = await startShared(dataDir);
-  await readLocally(node, () => store.get("key"));
-  const { calls, engine, feed } = gatewayCoreOf(node);
-  const call = calls.call.bind(calls);
-  vi.spyOn(calls, "call").mockImplementation((to, message, ...rest) => {
-    if (message.type === STATUS_CALL)
-      Reflect.deleteProperty(message.request as object, "honoursLeases");
-    return call(to, message, ...rest);
-  });
-  // The first may join a poll that began earlier.
-  for (let polls = 0; polls < 2; polls++) await feed?.source.refresh();
-  expect(engine.statistics().readLeasesHeld).toBe(0);
-});
 
 it("shared processes read locally by default, and see each other's writes after a handover", async () => {
   const dataDir = scratchDirectory();

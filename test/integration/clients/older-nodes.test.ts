@@ -62,7 +62,7 @@ it("members and clients cannot enable a level while an older node is in the clus
   }
 });
 
-it("an application starts during a rolling upgrade, and only option changes wait", async () => {
+it("an application starts during a rolling upgrade", async () => {
   const { member, seeds } = await startMembers(1);
   await joinAsOlder(seeds[0]!);
   const own = { durability: "buffered", ordered: true } as const;
@@ -70,10 +70,6 @@ it("an application starts during a rolling upgrade, and only option changes wait
   expect(await member.kv.atomic().command("new", "k", "add").commit({ id: "a" })).toEqual([1]);
   const store = await openStore({ kv: (await newClient(seeds)).kv });
   expect(await store.increment("k")).toBe(1);
-  await expect(member.kv.setKeyspaceOptions("new", { replicas: 1 })).rejects.toMatchObject({
-    code: "INVALID_ARGUMENT",
-    message: expect.stringContaining("(0.2.0). Finish the upgrade first"),
-  });
 });
 
 it("a client enables a feature level, and a node below it is then refused", async () => {

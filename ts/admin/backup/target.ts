@@ -33,7 +33,6 @@ import type {
 } from "../backup-file/ports.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
-import { checkOneVersion } from "../versions.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
 const KEY_COUNT_TIMEOUT_MS = 1_000;
@@ -63,7 +62,6 @@ export class ClusterTarget implements RestoreTarget {
 
   async begin(keyspaces: readonly KeyspaceDescription[]): Promise<TargetKeyspace[]> {
     const { ports } = this;
-    checkOneVersion(ports.fleet());
     // A no-op command brings the local directory replica up to date.
     await ports.directoryCommand(emptyReport(Date.now()));
     for (const keyspace of keyspaces) this.checkModule(keyspace);

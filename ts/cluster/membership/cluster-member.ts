@@ -76,7 +76,6 @@ export class ClusterMember {
   private cluster: number;
   private fleetStored: boolean;
   private joined = false;
-  private isRestoringLevel = false;
   /** `performance.now()` when this node first entered its cluster in this run. */
   joinedAt: number | undefined;
   /** How many hosts each seed resolved to, or 0 if not several. */
@@ -304,20 +303,6 @@ export class ClusterMember {
     if (!this.isNewcomer) this.addresses.fleetApplied();
     this.discovery.callSeedsThatLeft();
     this.invitations.update();
-    this.restoreFeatureLevel();
-  }
-
-  /** A base-level seed that readmits this node drops the level from its description. */
-  private restoreFeatureLevel(): void {
-    const own = this.core.fleet.nodes.get(this.core.nodeId);
-    const isLost = own?.state === "active" && own.featureLevel !== this.description().featureLevel;
-    if (!isLost || !this.joined || this.isLeaving || this.isRestoringLevel) return;
-    this.isRestoringLevel = true;
-    const finish = () => {
-      this.isRestoringLevel = false;
-    };
-    // After a failure, the next change of the fleet tries again.
-    this.register().then(finish, finish);
   }
 
   /** Makes the engine reject all messages from nodes that were declared lost. */

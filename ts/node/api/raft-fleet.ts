@@ -5,7 +5,7 @@ import type { AdminFunctions } from "../../admin/admin.ts";
 import { dashboardUrl } from "../../admin/dashboard/url.ts";
 import type { GroupWithoutLeader } from "../../admin/group-survey.ts";
 import type { RecoverOptions } from "../../admin/types.ts";
-import { checkElectionTimeout, checkOneVersion } from "../../admin/versions.ts";
+import { checkElectionTimeout } from "../../admin/versions.ts";
 import { copyValue, encodeValue, isPrimitive } from "../../base/codec/value.ts";
 import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -331,14 +331,12 @@ export class RaftFleetFunctions {
    *
    * @param name - The group's name.
    * @param options - The settings to change.
-   * @throws `INVALID_OPTION` or `NOT_FOUND`; `INVALID_ARGUMENT` during a rolling upgrade of
-   *   raft-kv.
+   * @throws `INVALID_OPTION` or `NOT_FOUND`.
    */
   async setConsensusGroupOptions(name: string, options: GroupOptions): Promise<void> {
     const core = await this.coreAfterYield();
     const group = await afterLookup(core, name, OWN_CALL, () => findGroup(core, name));
     const changed = checkGroupOptions(options, group);
-    checkOneVersion(core.fleet);
     checkElectionTimeout(core.settings, changed);
     await core.fleetCommand({ type: "setGroupOptions", groups: [group.id], ...changed });
   }
