@@ -207,12 +207,19 @@ export function isValidPolicy(policy: unknown): boolean {
   return policyProblem(policy) === null;
 }
 
-/** How full a shard is: the greatest ratio of a count to its threshold, 0 when none is set. */
-export function loadRatio(policy: SplitMergePolicyFields, counts: ShardCounts): number {
+/**
+ * How full a shard is, or would be together with its neighbour: the greatest ratio of a count to its
+ * threshold, 0 when none is set.
+ */
+export function loadRatio(
+  policy: SplitMergePolicyFields,
+  counts: ShardCounts,
+  neighbour?: ShardCounts,
+): number {
   return Math.max(
-    ratio(counts.keys, policy.maxKeysPerShard),
-    ratio(counts.size, policy.maxSizePerShard),
-    ratio(counts.load, policy.maxLoadPerShard),
+    ratio(counts.keys + (neighbour?.keys ?? 0), policy.maxKeysPerShard),
+    ratio(counts.size + (neighbour?.size ?? 0), policy.maxSizePerShard),
+    ratio(counts.load + (neighbour?.load ?? 0), policy.maxLoadPerShard),
   );
 }
 

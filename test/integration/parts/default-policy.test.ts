@@ -75,12 +75,13 @@ test("a chosen policy stays, even if it equals a former default", async () => {
   }
 });
 
-test("a former default stays until the last member is upgraded", async () => {
+test("a former default is replaced later if the directory is unavailable", async () => {
   const node = await openNode();
   await createFormer(node, "a");
-  const isSupported = vi.spyOn(coreOf(node).features, "isSupported").mockReturnValue(false);
-  await openCounters("a", { kv: node.kv });
+  const { adoption } = await lifecycleOf(node).service();
+  const command = vi.spyOn(coreOf(node), "command").mockRejectedValue(new Error("no leader"));
+  await adoption.opened("a", SplitMergePolicy.automatic.fields());
+  command.mockRestore();
   expect(await isAutomatic(node, "a")).toBe(false);
-  isSupported.mockRestore();
   await eventually("the adoption", () => isAutomatic(node, "a"));
 });

@@ -5,7 +5,6 @@ import {
   type MonitorCommand,
   NodeMonitor,
   PURGE_OBSERVED_MS,
-  SPREAD_AFTER_MS,
   WATCH_RETRY_MS,
 } from "../../../ts/cluster/health/node-monitor.ts";
 import { nextTargets } from "../../../ts/cluster/placement/targets.ts";
@@ -44,7 +43,6 @@ class World {
         fleet: () => this.fleet.state,
         leadsFleet: () => this.leader === node,
         send: (command) => this.send(node, command),
-        isAutomatic: () => false,
         arriving: () => this.arriving,
         now: () => this.time + this.ahead,
         elapsed: () => this.time,
@@ -129,23 +127,6 @@ class World {
 }
 
 describe("node monitor", () => {
-  test("spreads leaders once the fleet is stable, retries lost commands, then idles", async () => {
-    const world = new World(3);
-    world.change(() => world.fleet.addShards(3));
-    await world.settle();
-    world.change(() => world.fleet.preferLeaderOfAll(1, { spreads: true }));
-    await world.run(SPREAD_AFTER_MS - INTERVAL);
-    world.change(() => world.fleet.add("g", "t"));
-    await world.run(SPREAD_AFTER_MS - INTERVAL);
-    expect(world.types()).not.toContain("preferLeader");
-    world.loses = () => true;
-    await world.run(SPREAD_AFTER_MS);
-    world.loses = () => false;
-    await world.run(10 * SPREAD_AFTER_MS);
-    expect(world.fleet.leads()).toEqual([1, 1, 1]);
-    expect(world.types().filter((type) => type === "preferLeader")).toHaveLength(4);
-  });
-
   test("does not balance while a failure is unrecorded", async () => {
     const world = new World(4);
     world.change(() => {

@@ -71,7 +71,7 @@ export interface Report {
   readonly shards: readonly ReportedShard[];
 }
 
-/** Starts the transfers that are due. */
+/** Starts the transfers that are due by the rules of 0.4.0; see `plan-replay.ts`. */
 export interface Plan extends WorkflowLease {
   readonly type: "plan";
   readonly ineligiblePeriod: number;

@@ -18,7 +18,8 @@ import type {
   SetKeyspaceOptions,
   SetPolicy,
 } from "./commands.ts";
-import { startConversion, startWorkflows } from "./plan.ts";
+import { startConversion } from "./plan.ts";
+import { replayPlan } from "./plan-replay.ts";
 import { addKeyspace, advance, cancelKeyspace, claim, fail, withoutSender } from "./progress.ts";
 import { startRequestedTransfer } from "./requested-transfers.ts";
 import {
@@ -33,7 +34,8 @@ import { isPublished, isTransfer, type Workflow, workflowToken } from "./workflo
 type Outcome = [DirectoryReply, DirectoryState];
 
 /**
- * Plans workflows and records their progress. The leader executes them (`resharding/`).
+ * Records workflows and their progress. The leader decides on them (`planner/`) and executes them
+ * (`resharding/`).
  *
  * Invariants:
  * - A keyspace's shards partition the hash space.
@@ -69,7 +71,7 @@ function applyDirectoryCommand(state: DirectoryState, command: DirectoryCommand)
     case "report":
       return report(state, command);
     case "plan": {
-      const planned = startWorkflows(state, command);
+      const planned = replayPlan(state, command);
       return [{ ok: true, started: planned.started }, planned.state];
     }
     case "split":

@@ -1,25 +1,9 @@
-/**
- * Turns eligible candidates into workflows, up to the concurrency limit. Migrations come first,
- * because merges wait for them. Splits precede merges, because a hot shard hurts more than a small
- * one.
- */
+/** Adds the workflows of splits, merges and migrations, and counts those that are running. */
 import { isInMemory } from "../../base/durability.ts";
-import { MIGRATION_RETRY_MS, TRANSFERS_AT_ONCE } from "../../base/limits.ts";
-import {
-  eligible,
-  type MergeCandidate,
-  type MigrationCandidate,
-  mergeCandidates,
-  migrationCandidates,
-  pendingShards,
-  type SplitCandidate,
-  splitCandidates,
-} from "./candidates.ts";
-import type { ConvertShard, Plan, WorkflowLease } from "./commands.ts";
+import type { ConvertShard, WorkflowLease } from "./commands.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
-  HASH_SPACE,
   type KeyspaceEntry,
   needsMigration,
   shardName,
@@ -29,6 +13,7 @@ import {
   withWorkflow,
 } from "./state.ts";
 import {
+  isPublished,
   isTransfer,
   type MergeWorkflow,
   type MigrationWorkflow,
@@ -59,89 +44,45 @@ function idleLegacyKeyspaces({ keyspaces, workflows }: DirectoryState): Keyspace
 /** Starts a shard's migration, unless it needs none or is busy. */
 export function startConversion(before: DirectoryState, command: ConvertShard): DirectoryState {
   const state = enableNativeShards(before);
-  const candidate = migrationCandidates(state).find(({ shard }) => shard.name === command.shard);
-  return candidate === undefined ? state : startMigration(state, candidate, command);
-}
-
-/** Starts the workflows that are due. Returns their ids and the new state. */
-export function startWorkflows(
-  state: DirectoryState,
-  plan: Plan,
-): { started: number[]; state: DirectoryState } {
-  const started: number[] = [];
-  let next = plan.keepsShards === true ? enableNativeShards(state) : state;
-  for (;;) {
-    if (runningTransfers(next) >= TRANSFERS_AT_ONCE) break;
-    // Recompute the candidates, because each start changes locks and shard counts.
-    const begun = startFirst(next, plan, plan.ineligiblePeriod);
-    if (begun === null) break;
-    started.push(next.nextWorkflow);
-    next = begun;
-  }
-  return { started, state: next };
-}
-
-function startFirst(
-  state: DirectoryState,
-  lease: WorkflowLease,
-  ineligiblePeriod: number,
-): DirectoryState | null {
-  const { now } = lease;
-  const [convert] = eligible(migrationCandidates(state), now, MIGRATION_RETRY_MS);
-  if (convert !== undefined) return startMigration(state, convert, lease);
-  const [split] = eligible(splitCandidates(state, ineligiblePeriod), now, ineligiblePeriod);
-  if (split !== undefined) return startSplit(state, split, lease);
-  const [merge] = eligible(mergeCandidates(state, ineligiblePeriod), now, ineligiblePeriod);
-  return merge === undefined ? null : startMerge(state, merge, lease);
-}
-
-/**
- * The earliest time, possibly past, at which a `plan` command would have an effect, or `null` if
- * the state must change first.
- */
-export function nextStartAt(state: DirectoryState, ineligiblePeriod: number): number | null {
-  if (runningTransfers(state) >= TRANSFERS_AT_ONCE) return null;
-  const times = [
-    ...migrationCandidates(state),
-    ...splitCandidates(state, ineligiblePeriod),
-    ...mergeCandidates(state, ineligiblePeriod),
-  ].map((candidate) => candidate.eligibleAt);
-  return times.length === 0 ? null : Math.min(...times);
-}
-
-/** The widest available shard of a keyspace that is below `minShards`, or `null`. */
-export function nextPresplit(
-  state: DirectoryState,
-  now: number,
-  ineligiblePeriod: number,
-): DirectoryShard | null {
-  if (runningTransfers(state) >= TRANSFERS_AT_ONCE) return null;
-  const isInCooldown = ({ changedBy, changedAt }: DirectoryShard) =>
-    changedBy === "attempt" && changedAt <= now && now < changedAt + ineligiblePeriod;
-  const isBusy = ({ lock }: DirectoryShard) => lock !== null && state.workflows.has(lock);
-  const width = ({ start, end }: DirectoryShard) => end - start;
-  for (const keyspace of state.keyspaces.values()) {
-    const { shards, policy } = keyspace;
-    // The cheap check avoids scanning all workflows.
-    if (shards.length === 0 || shards.length >= policy.minShards) continue;
-    if (pendingShards(state, keyspace) >= policy.minShards) continue;
-    const [widest] = shards
-      .filter(
-        (shard) => shard.lock === null && !needsMigration(keyspace, shard) && !isInCooldown(shard),
-      )
-      .sort((a, b) => width(b) - width(a));
-    if (widest === undefined || width(widest) < 2) continue;
-    // To keep ranges even, wait for wider busy shards if the halves would be below an equal share.
-    const isWideEnough = width(widest) / 2 >= HASH_SPACE / policy.minShards;
-    if (isWideEnough || !shards.some((it) => width(it) > width(widest) && isBusy(it)))
-      return widest;
-  }
-  return null;
+  const found = findShard(state, command.shard);
+  if (found?.shard.lock !== null || !needsMigration(found.keyspace, found.shard)) return state;
+  return startMigration(state, found.keyspace, found.shard, command);
 }
 
 /** The number of transfers in progress. */
 export function runningTransfers(state: DirectoryState): number {
   return [...state.workflows.values()].filter(isTransfer).length;
+}
+
+/** How many shards the keyspace has when every running split has succeeded. */
+export function pendingShards(state: DirectoryState, keyspace: KeyspaceEntry): number {
+  return keyspace.shards.length + unpublished(state, keyspace, "split");
+}
+
+/** How many shards the keyspace has when every running merge has succeeded. */
+export function remainingShards(state: DirectoryState, keyspace: KeyspaceEntry): number {
+  return keyspace.shards.length - unpublished(state, keyspace, "merge");
+}
+
+function unpublished(state: DirectoryState, { name }: KeyspaceEntry, kind: "split" | "merge") {
+  let count = 0;
+  for (const workflow of state.workflows.values()) {
+    if (workflow.kind !== kind || workflow.keyspace !== name) continue;
+    if (!isPublished(workflow) && workflow.step !== "abort") count++;
+  }
+  return count;
+}
+
+/** The shard with this name, and its keyspace. */
+export function findShard(
+  { keyspaces }: DirectoryState,
+  name: string,
+): { keyspace: KeyspaceEntry; shard: DirectoryShard } | undefined {
+  for (const keyspace of keyspaces.values()) {
+    const shard = keyspace.shards.find((it) => it.name === name);
+    if (shard !== undefined) return { keyspace, shard };
+  }
+  return undefined;
 }
 
 function commonOf(state: DirectoryState, { node, now, lockPeriod }: WorkflowLease) {
@@ -164,9 +105,10 @@ function receiverStorage({ settings }: KeyspaceEntry, { isToConvert }: Directory
 }
 
 /** Adds a workflow that migrates a shard into a new one. */
-function startMigration(
+export function startMigration(
   state: DirectoryState,
-  { keyspace, shard }: MigrationCandidate,
+  keyspace: KeyspaceEntry,
+  shard: DirectoryShard,
   lease: WorkflowLease,
 ): DirectoryState {
   const { name, token, group, start, end } = shard;
@@ -189,7 +131,8 @@ function startMigration(
 /** Adds a workflow that splits a shard at the middle of its range. */
 export function startSplit(
   state: DirectoryState,
-  { keyspace, shard }: Pick<SplitCandidate, "keyspace" | "shard">,
+  keyspace: KeyspaceEntry,
+  shard: DirectoryShard,
   lease: WorkflowLease,
 ): DirectoryState {
   const common = commonOf(state, lease);
@@ -215,7 +158,9 @@ export function startSplit(
 /** Adds a workflow that merges a shard into its left neighbor. */
 export function startMerge(
   state: DirectoryState,
-  { keyspace, receiver, sender }: Pick<MergeCandidate, "keyspace" | "receiver" | "sender">,
+  keyspace: KeyspaceEntry,
+  receiver: DirectoryShard,
+  sender: DirectoryShard,
   lease: WorkflowLease,
 ): DirectoryState {
   const workflow: MergeWorkflow = {

@@ -1,8 +1,14 @@
-/** Explicitly requested splits and merges. */
+/** The splits and merges that the planner or an operator has decided on. */
 import { TRANSFERS_AT_ONCE } from "../../base/limits.ts";
-import { pendingShards, remainingShards } from "./candidates.ts";
-import type { DirectoryErrorCode, MergeShard, SplitShard } from "./commands.ts";
-import { runningTransfers, startMerge, startSplit } from "./plan.ts";
+import type { DirectoryErrorCode, MergeShard, SplitShard, WorkflowLease } from "./commands.ts";
+import {
+  findShard,
+  pendingShards,
+  remainingShards,
+  runningTransfers,
+  startMerge,
+  startSplit,
+} from "./plan.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
@@ -28,23 +34,15 @@ export function startRequestedTransfer(
   state: DirectoryState,
   command: SplitShard | MergeShard,
 ): Started | NotStarted {
-  for (const keyspace of state.keyspaces.values()) {
-    const at = keyspace.shards.findIndex(({ name }) => name === command.shard);
-    const shard = keyspace.shards[at];
-    if (shard === undefined) continue;
-    const busy = busyReason(state, shard);
-    if (busy !== null) return busy;
-    // No lease, so that the directory's leader can claim it.
-    const lease = { ...command, lockPeriod: 0 };
-    const id = state.nextWorkflow;
-    const next =
-      command.type === "split"
-        ? split(state, keyspace, shard, (candidate) => startSplit(state, candidate, lease))
-        : merge(state, keyspace, at, (candidate) => startMerge(state, candidate, lease));
-    if ("code" in next) return next;
-    return { workflow: next.workflows.get(id) as Workflow, state: next };
-  }
-  return { code: "NO_SUCH_SHARD", message: `there is no shard ${command.shard}` };
+  const found = findShard(state, command.shard);
+  if (found === undefined)
+    return { code: "NO_SUCH_SHARD", message: `there is no shard ${command.shard}` };
+  // No lease, so that the directory's leader can claim it.
+  const lease = { ...command, lockPeriod: 0 };
+  const start = command.type === "split" ? split : merge;
+  const next = busyReason(state, found.shard) ?? start(state, found.keyspace, found.shard, lease);
+  if ("code" in next) return next;
+  return { workflow: next.workflows.get(state.nextWorkflow) as Workflow, state: next };
 }
 
 function busyReason(state: DirectoryState, { name, lock }: DirectoryShard): NotStarted | null {
@@ -64,7 +62,7 @@ function split(
   state: DirectoryState,
   keyspace: KeyspaceEntry,
   shard: DirectoryShard,
-  start: (candidate: { keyspace: KeyspaceEntry; shard: DirectoryShard }) => DirectoryState,
+  lease: WorkflowLease,
 ): DirectoryState | NotStarted {
   const { maxShards } = keyspace.policy;
   if (pendingShards(state, keyspace) >= maxShards) {
@@ -75,20 +73,16 @@ function split(
     const message = `shard ${shard.name} owns a single hash value and cannot be divided`;
     return { code: "SPLIT_IMPOSSIBLE", message };
   }
-  return start({ keyspace, shard });
+  return startSplit(state, keyspace, shard, lease);
 }
 
 function merge(
   state: DirectoryState,
   keyspace: KeyspaceEntry,
-  at: number,
-  start: (candidate: {
-    keyspace: KeyspaceEntry;
-    receiver: DirectoryShard;
-    sender: DirectoryShard;
-  }) => DirectoryState,
+  sender: DirectoryShard,
+  lease: WorkflowLease,
 ): DirectoryState | NotStarted {
-  const [receiver, sender] = [keyspace.shards[at - 1], keyspace.shards[at] as DirectoryShard];
+  const receiver = keyspace.shards[keyspace.shards.indexOf(sender) - 1];
   if (receiver === undefined) {
     const message = `shard ${sender.name} is the first of its keyspace: no shard on its left to merge into`;
     return { code: "MERGE_IMPOSSIBLE", message };
@@ -103,5 +97,5 @@ function merge(
     const message = `keyspace ${keyspace.name} has its minShards (${minShards}); lower minShards in its policy`;
     return { code: "MERGE_IMPOSSIBLE", message };
   }
-  return busyReason(state, receiver) ?? start({ keyspace, receiver, sender });
+  return busyReason(state, receiver) ?? startMerge(state, keyspace, receiver, sender, lease);
 }

@@ -9,7 +9,6 @@ import {
 } from "../placement/balancing.ts";
 import type { FleetCommand } from "../placement/commands.ts";
 import type { FleetGroup } from "../placement/group.ts";
-import { spreadingRound } from "../placement/leader-spreading.ts";
 import { isOnProbation } from "../placement/safety.ts";
 import { type FleetNode, type FleetState, purgeDelay } from "../placement/state.ts";
 import { wantedVoters } from "../placement/voters.ts";
@@ -19,11 +18,6 @@ import { RestartGrace } from "./restart-grace.ts";
 
 /** Groups assigned a new target membership per balancing interval. */
 const BALANCED_GROUPS = 32;
-/**
- * Time without fleet changes before leaders are rebalanced. Splits, starts and deployments come in
- * bursts.
- */
-export const SPREAD_AFTER_MS = 10_000;
 /** Delay after a balancing round that moved no data, while nodes are leaving. */
 const LEAVING_ROUND_MS = 50;
 /** Time that replicas stay on a restarted node that has not yet rebound their module. */
@@ -42,7 +36,7 @@ export const WATCH_RETRY_MS = 500;
 export type MonitorCommand =
   | Extract<
       FleetCommand,
-      { type: "markUnreachable" | "markReachable" | "purgeNode" | "endProbation" | "preferLeader" }
+      { type: "markUnreachable" | "markReachable" | "purgeNode" | "endProbation" }
     >
   | BalancingCommand;
 
@@ -54,8 +48,6 @@ export interface MonitorPorts
    * event-loop turn share a log entry.
    */
   send(command: MonitorCommand): Promise<unknown>;
-  /** Whether a keyspace's leaders are placed by load, and so are not spread here. */
-  isAutomatic(keyspace: string): boolean;
   /** Milliseconds left in the startup grace period. */
   arriving(): number;
   /** Unix time in milliseconds. */
@@ -75,8 +67,7 @@ export interface MonitorOptions {
  *
  * - mark a node unreachable after a delay, and reachable as soon as it returns;
  * - purge a node that stays unreachable, and end probation periods;
- * - run one balancing round per interval, or immediately if a single-voter group can grow;
- * - spread leaders once the fleet has been stable for a while.
+ * - run one balancing round per interval, or immediately if a single-voter group can grow.
  *
  * Commands are evaluated against the local state first, so a stable cluster needs no messages or
  * timers. Times are monotonic; only timestamps in fleet commands and state use the wall clock.
@@ -93,8 +84,6 @@ export class NodeMonitor {
   private readonly gone = new Set<number>();
   /** The last state that needed no balancing. */
   private balancedState: FleetState | undefined;
-  /** When to spread the leaders of that state. */
-  private spreadAt = Number.POSITIVE_INFINITY;
   private nextBalance = 0;
   private retryAt = 0;
   /** When this node became the fleet's leader, or `null`. */
@@ -140,12 +129,6 @@ export class NodeMonitor {
   /** Call when the fleet's state changes. */
   fleetChanged(): void {
     this.dropRemovedNodes();
-    this.act();
-  }
-
-  /** Call when a keyspace has gained or lost the automatic policy. */
-  policiesChanged(): void {
-    this.balancedState = undefined;
     this.act();
   }
 
@@ -255,29 +238,15 @@ export class NodeMonitor {
 
   private nextGroupCommands(now: number): readonly MonitorCommand[] {
     const fleet = this.ports.fleet();
-    if (this.hasUnrecordedFailure()) return [];
-    if (fleet === this.balancedState) return now < this.spreadAt ? [] : this.planSpreading(now);
+    if (fleet === this.balancedState || this.hasUnrecordedFailure()) return [];
     if (now < this.nextBalance && !canGrowSingleVoterGroup(fleet)) return [];
     const limit = this.restartGrace.movable(fleet, BALANCED_GROUPS, now);
     const { commands, makesPair, movesData } = balancingRound(fleet, limit);
-    if (commands.length === 0 && limit > 0) {
-      this.balancedState = fleet;
-      this.planSpreading(now);
-    }
+    if (commands.length === 0 && limit > 0) this.balancedState = fleet;
     // Two voters tolerate no failure, so briefly stay at one in the hope of getting three.
     const wait = makesPair ? this.ports.arriving() : 0;
     this.nextBalance = now + (wait > 0 ? wait : this.pauseAfter(movesData));
     return wait > 0 ? [] : commands;
-  }
-
-  /** Plans leader moves, and schedules another pass if there are any. */
-  private planSpreading(now: number): readonly MonitorCommand[] {
-    const moves = spreadingRound(this.ports.fleet(), this.ports.isAutomatic).slice(
-      0,
-      BALANCED_GROUPS,
-    );
-    this.spreadAt = moves.length === 0 ? Number.POSITIVE_INFINITY : now + SPREAD_AFTER_MS;
-    return moves;
   }
 
   /**
@@ -348,8 +317,8 @@ export class NodeMonitor {
 
   private nextWakeTime(now: number): number {
     const fleet = this.ports.fleet();
-    const due = fleet === this.balancedState ? this.spreadAt : this.nextBalance;
-    let next = this.hasUnrecordedFailure() ? Number.POSITIVE_INFINITY : due;
+    const isIdle = fleet === this.balancedState || this.hasUnrecordedFailure();
+    let next = isIdle ? Number.POSITIVE_INFINITY : this.nextBalance;
     for (const node of fleet.nodes.values()) {
       const marked = node.unreachableSince !== null;
       next = Math.min(next, marked ? this.purgeAt(node) : this.markAt(node.id));

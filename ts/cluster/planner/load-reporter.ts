@@ -73,14 +73,11 @@ export interface LoadReporterPorts {
   /** The led shards of all keyspaces, with their work since the last call. */
   takeShards(): readonly LedShard[];
   takeConditions(periodMs: number): CpuSupply & Pick<MemberLoad, "machine" | "memory" | "isUnfit">;
-  /** Called when the set of automatic keyspaces has changed. */
-  changed(): void;
 }
 
 /** Answers `LOAD_CALL`. It measures only when asked, and has no timer. */
 export class LoadReporter {
   private readonly ports: LoadReporterPorts;
-  private automatic: ReadonlySet<string> = new Set();
   private before: ThreadTimes = { elapsed: 0, eventLoop: 0, served: 0, engine: 0 };
 
   constructor(ports: LoadReporterPorts) {
@@ -88,18 +85,10 @@ export class LoadReporter {
     ports.calls.handle(LOAD_CALL, ({ keyspaces }) => this.report(keyspaces as string[]));
   }
 
-  /** Whether the directory's leader places a keyspace's leaders. This node may have no directory. */
-  isAutomatic(keyspace: string): boolean {
-    return this.automatic.has(keyspace);
-  }
-
   /** Reports the period since the last call. */
   report(keyspaces: readonly string[]): MemberLoad {
-    const { ports, before, automatic } = this;
-    if (keyspaces.length !== automatic.size || !keyspaces.every((name) => automatic.has(name))) {
-      this.automatic = new Set(keyspaces);
-      ports.changed();
-    }
+    const { ports, before } = this;
+    const automatic = new Set(keyspaces);
     const now = ports.times();
     this.before = now;
     const spent = (on: keyof ThreadTimes) => now[on] - before[on];
@@ -115,7 +104,7 @@ export class LoadReporter {
     const overheadMs = isEngineBusier ? spent("engine") : spent("served") - sum("moduleMs");
     const perCallMs = Math.min(Math.max(0, overheadMs) / (sum("calls") || 1), CALL_OVERHEAD_MS_MAX);
     const shards = led
-      .filter(({ keyspace }) => this.automatic.has(keyspace))
+      .filter(({ keyspace }) => automatic.has(keyspace))
       .map(({ keyspace: _, calls, localCalls, moduleMs, hotKeyMs, ...contents }) => ({
         ...contents,
         cpu: share(calls * perCallMs + (isEngineBusier ? 0 : moduleMs)),

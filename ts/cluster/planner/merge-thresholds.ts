@@ -1,8 +1,10 @@
 /**
- * When neighbours are small and calm enough to merge. These thresholds are far below those for a
- * split, so steady load leads to a steady layout.
+ * When neighbours are small and calm enough to merge, under either kind of policy. The automatic
+ * thresholds are far below those for a split, so steady load leads to a steady layout.
  */
 
+import { isAutomatic, loadRatio } from "../../base/policy.ts";
+import { type DirectoryState, needsMigration } from "../directory/state.ts";
 import type { Action } from "./action.ts";
 import {
   CALM,
@@ -18,7 +20,32 @@ import { shardBytesMax } from "./split-thresholds.ts";
 /** The CPU time of two neighbours below which they merge. */
 export const MERGE_CPU = 0.1;
 
-/** Merges neighbours that are small, unless being apart spreads their load. */
+/** Merges neighbours that are together below an explicit policy's ratio, emptiest first. */
+export function thresholdMerges({ keyspaces }: DirectoryState): Action[] {
+  const found: (Action & { readonly ratio: number })[] = [];
+  for (const keyspace of keyspaces.values()) {
+    const { policy, shards } = keyspace;
+    const threshold = policy.maxKeysPerShard ?? policy.maxSizePerShard ?? policy.maxLoadPerShard;
+    if (isAutomatic(policy) || threshold === undefined || shards.length <= policy.minShards)
+      continue;
+    for (const [at, entry] of shards.entries()) {
+      const left = shards[at - 1];
+      if (!left?.statistics || !entry.statistics) continue;
+      if (needsMigration(keyspace, left) || needsMigration(keyspace, entry)) continue;
+      const ratio = loadRatio(policy, left.statistics, entry.statistics);
+      if (ratio < policy.mergeThresholdRatio)
+        found.push({
+          kind: "merge",
+          shard: { keyspace, entry },
+          into: { keyspace, entry: left },
+          ratio,
+        });
+    }
+  }
+  return found.sort((a, b) => a.ratio - b.ratio);
+}
+
+/** Merges automatic neighbours that are small, unless being apart spreads their load. */
 export function merges(
   { members, shards }: ClusterLoad,
   isHeld: IsHeld,

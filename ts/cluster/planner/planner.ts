@@ -1,12 +1,13 @@
-/** Runs the automatic policy while this node leads the directory. */
+/** Decides splits, merges, migrations and leaders while this node leads the directory. */
 
-import { TRANSFERS_AT_ONCE } from "../../base/limits.ts";
 import { runningTransfers } from "../directory/plan.ts";
 import { type Decision, type KeyspaceEntry, shardName } from "../directory/state.ts";
 import type { PreferLeader } from "../placement/commands.ts";
+import { spreadingRound } from "../placement/leader-spreading.ts";
 import type { FleetState } from "../placement/state.ts";
 import type { Cancel, WorkflowPorts } from "../resharding/ports.ts";
 import type { Action } from "./action.ts";
+import { admit, type Conditions } from "./admission.ts";
 import {
   automaticKeyspaces,
   BUSY,
@@ -19,25 +20,33 @@ import {
 import { gathering } from "./gather-leaders.ts";
 import { HOLD_INTERVALS, Holds } from "./holds.ts";
 import type { MemberLoad } from "./load-reporter.ts";
-import { merges } from "./merge-thresholds.ts";
+import { merges, thresholdMerges } from "./merge-thresholds.ts";
+import { migrations } from "./migrations.ts";
 import { relief } from "./relieve-busy-members.ts";
-import { sizeSplits } from "./split-thresholds.ts";
+import { minShardsSplits, sizeSplits, thresholdSplits } from "./split-thresholds.ts";
 
 /** Load over a shorter `statsCollectionInterval` would be mostly noise. */
 const INTERVAL_MS_MIN = 1_000;
 /** While nothing happens, members are polled once in this many intervals. */
 const QUIET_INTERVALS = 5;
+/** Interval between passes while due transfers wait for a cooldown, a module or a slot. */
+const PLAN_AGAIN_MS = 250;
+/** Time without fleet changes before leaders are spread. Splits and deployments come in bursts. */
+export const SPREAD_AFTER_MS = 10_000;
 /** Leaders moved per round. */
 const MOVES_MAX = 32;
 /** Decisions that a keyspace retains. */
 const DECISIONS_MAX = 6;
 
-/** Dependencies of `AutomaticPlanner`. */
+type Timer = "plan" | "spread" | "measure";
+
+/** Dependencies of `Planner`. */
 export interface PlannerPorts
-  extends Pick<WorkflowPorts, "node" | "now" | "schedule" | "directory" | "command" | "isDown"> {
+  extends Conditions,
+    Pick<WorkflowPorts, "node" | "schedule" | "directory" | "command"> {
   fleet(): FleetState;
-  /** Whether every member reports its load. */
-  isSupported(): boolean;
+  /** Enables the directory's `convert` command. Returns false while a member runs 0.4.0. */
+  enableConvert(): Promise<boolean>;
   /** Sends `LOAD_CALL` to a member. Rejects if that is unreachable or slow. */
   poll(node: number, keyspaces: readonly string[]): Promise<MemberLoad>;
   preferLeader(command: PreferLeader): Promise<unknown>;
@@ -47,17 +56,23 @@ export interface PlannerPorts
 /** Durations in milliseconds. */
 export interface PlannerOptions {
   readonly statsCollectionInterval: number;
-  readonly shardIneligiblePeriodAfterSplitOrMerge: number;
+  readonly workflowExecutionInterval: number;
 }
 
 /**
- * Polls the members, applies the rules and records the reasons.
+ * Applies the rules, and sends the actions that `admit` lets through. A rule runs when its input
+ * changes:
  *
- * The rules stay outside the state machines, which all releases must compute alike. The planner
- * uses only the commands that an operator has, so nothing that it does rules out a downgrade. Its
+ * | Input | Rules |
+ * |---|---|
+ * | The directory and its statistics | Migrations, `minShards` and the thresholds of explicit policies |
+ * | The fleet | Spreading the leaders of explicit policies |
+ * | Polls of the members' load | The automatic policy |
+ *
+ * The log holds only the resulting commands, so rules can change with every release. The planner's
  * own state is disposable: a new leader of the directory measures again.
  */
-export class AutomaticPlanner {
+export class Planner {
   private readonly ports: PlannerPorts;
   private readonly options: PlannerOptions;
   private readonly moveHolds = new Holds();
@@ -66,12 +81,17 @@ export class AutomaticPlanner {
   private readonly inherited: ReadonlySet<string>;
   /** The latest polls since leaders last moved, oldest first. */
   private rounds: Round[] = [];
-  /** The keyspaces that every member has been told are automatic. */
-  private announced: string | undefined;
+  /** The automatic keyspaces of the last round. */
+  private polled = "";
   /** The planner's clock. */
   private intervals = 0;
   private quietFrom = 0;
-  private cancel: Cancel | undefined;
+  /** The fleet's state at the last look, and for how long it has been unchanged. */
+  private stable: { readonly fleet: FleetState; ms: number } | undefined;
+  /** Whether a pass over the directory is sending commands, or pausing after useless ones. */
+  private isPlanning = false;
+  private isRunning = false;
+  private readonly timers = new Map<Timer, Cancel>();
 
   constructor(ports: PlannerPorts, options: PlannerOptions) {
     this.ports = ports;
@@ -80,38 +100,89 @@ export class AutomaticPlanner {
     this.inherited = new Set(changed.map(({ name }) => name));
   }
 
-  /** Schedules the next round. */
+  /** Call once this node leads the directory and has applied all entries of earlier terms. */
   start(): void {
+    this.isRunning = true;
     const interval = Math.max(this.options.statsCollectionInterval, INTERVAL_MS_MIN);
-    this.cancel = this.ports.schedule(interval, async () => {
-      // The next round derives a failed command again.
-      await this.round().catch(() => undefined);
-      if (this.cancel !== undefined) this.start();
-    });
+    this.repeat("measure", interval, () => this.measure());
+    this.repeat("spread", INTERVAL_MS_MIN, () => this.spread());
+    this.wake();
+  }
+
+  /** Call whenever the directory's state has changed. */
+  wake(): void {
+    if (!this.isPlanning) void this.plan();
   }
 
   stop(): void {
-    this.cancel?.();
-    this.cancel = undefined;
+    this.isRunning = false;
+    for (const cancel of this.timers.values()) cancel();
   }
 
-  private async round(): Promise<void> {
+  private after(timer: Timer, delay: number, task: () => Promise<void>): void {
+    this.timers.get(timer)?.();
+    if (this.isRunning) this.timers.set(timer, this.ports.schedule(delay, task));
+  }
+
+  private repeat(timer: Timer, interval: number, task: () => Promise<void>): void {
+    this.after(timer, interval, async () => {
+      // The next run derives a failed command again.
+      await task().catch(() => undefined);
+      this.repeat(timer, interval, task);
+    });
+  }
+
+  /** Repeats at once while that starts transfers, which ends when their slots are taken. */
+  private async plan(): Promise<void> {
+    const { ports, options } = this;
+    if (!this.isRunning) return;
+    const state = ports.directory();
+    const due = [
+      ...migrations(state),
+      ...minShardsSplits(state, ports),
+      ...thresholdSplits(state),
+      ...thresholdMerges(state),
+    ];
+    const actions = admit(due, state, ports);
+    this.isPlanning = actions.length > 0;
+    if (this.isPlanning) {
+      this.timers.get("plan")?.();
+      await this.execute(actions);
+      if (this.isRunning && ports.directory().nextTransfer > state.nextTransfer) return this.plan();
+    }
+    const interval = options.workflowExecutionInterval;
+    this.after("plan", due.length > 0 ? Math.min(interval, PLAN_AGAIN_MS) : interval, () =>
+      this.plan(),
+    );
+  }
+
+  private async spread(): Promise<void> {
+    const { ports } = this;
+    const fleet = ports.fleet();
+    if (this.stable?.fleet !== fleet) this.stable = { fleet, ms: 0 };
+    this.stable.ms += INTERVAL_MS_MIN;
+    if (this.stable.ms % SPREAD_AFTER_MS !== 0) return;
+    const automatic = new Set(automaticKeyspaces(ports.directory()).map(({ name }) => name));
+    const moves = spreadingRound(fleet, (name) => automatic.has(name)).slice(0, MOVES_MAX);
+    await Promise.all(moves.map((move) => ports.preferLeader(move)));
+  }
+
+  private async measure(): Promise<void> {
     const { ports } = this;
     this.intervals++;
-    if (!ports.isSupported()) return;
     const names = automaticKeyspaces(ports.directory()).map(({ name }) => name);
+    if (names.join() !== this.polled) this.stayAlert();
+    this.polled = names.join();
     const isQuiet = this.intervals >= this.quietFrom && this.intervals % QUIET_INTERVALS !== 0;
-    if (names.join() !== this.announced) this.stayAlert();
-    else if (names.length === 0 || isQuiet) return;
+    if (names.length === 0 || isQuiet) return;
     const round = await this.poll(names);
-    if (this.cancel === undefined) return;
+    if (!this.isRunning) return;
     this.rounds = [...this.rounds, round].slice(-WINDOW_ROUNDS);
     const isBusy = [...round.values()].some((it) => Math.max(it.eventLoop, it.engine) >= BUSY);
     const actions = this.decide(clusterLoad(this.rounds, ports.directory(), ports.fleet()));
     if (isBusy || actions.length + runningTransfers(ports.directory()) > 0) this.stayAlert();
     if (actions.some(({ kind }) => kind === "move")) this.rounds = [];
-    const results = await Promise.all(actions.map((it) => this.execute(it).catch(() => false)));
-    await this.record(actions.filter((_, at) => results[at]));
+    await this.record(await this.execute(actions));
   }
 
   private stayAlert(): void {
@@ -125,7 +196,6 @@ export class AutomaticPlanner {
     await Promise.allSettled(
       nodes.map(async ({ id }) => round.set(id, await ports.poll(id, names))),
     );
-    this.announced = round.size === nodes.length ? names.join() : undefined;
     return round;
   }
 
@@ -150,7 +220,10 @@ export class AutomaticPlanner {
     for (const { kind, shard } of relieving) {
       (kind === "move" ? moveHolds : splitHolds).add(shard.entry.name, intervals);
       // Only a merge of the upper half undoes a split, whatever becomes of the lower half.
-      const upperHalf = shardName(shard.keyspace.name, Math.floor((shard.start + shard.end) / 2));
+      const upperHalf = shardName(
+        shard.keyspace.name,
+        Math.floor((shard.entry.start + shard.entry.end) / 2),
+      );
       if (kind === "split") splitHolds.add(upperHalf, intervals);
     }
     if (relieving.length > 0) return relieving;
@@ -158,19 +231,17 @@ export class AutomaticPlanner {
     return merging.length > 0 ? merging : this.admit(gathering(load, wasChanged, hasRelapsed));
   }
 
-  /** Leaves the last transfer slot to keyspaces with other policies. */
   private admit(actions: readonly Action[]): Action[] {
-    const { ports } = this;
-    const [now, cooldown] = [ports.now(), this.options.shardIneligiblePeriodAfterSplitOrMerge];
-    const isReady = ({ entry: { group, changedAt } }: Shard) =>
-      !ports.isDown(group) && (now >= changedAt + cooldown || now < changedAt);
-    const free = Math.max(0, TRANSFERS_AT_ONCE - 1 - runningTransfers(ports.directory()));
-    return actions
-      .filter((it) => isReady(it.shard) && (it.kind !== "merge" || isReady(it.into)))
-      .filter(({ kind }, at) => at < (kind === "move" ? MOVES_MAX : free));
+    return admit(actions, this.ports.directory(), this.ports).slice(0, MOVES_MAX);
   }
 
-  private async execute(action: Action): Promise<boolean> {
+  /** Returns the actions whose commands succeeded. Never rejects. */
+  private async execute(actions: readonly Action[]): Promise<Action[]> {
+    const results = await Promise.all(actions.map((it) => this.send(it).catch(() => false)));
+    return actions.filter((_, at) => results[at]);
+  }
+
+  private async send(action: Action): Promise<boolean> {
     const { ports } = this;
     const { name } = action.shard.entry;
     if (action.kind === "move") {
@@ -178,7 +249,11 @@ export class AutomaticPlanner {
       return true;
     }
     const lease = { node: ports.node, now: ports.now(), lockPeriod: 0 };
-    return (await ports.command({ type: action.kind, shard: name, ...lease })).ok;
+    if (action.kind !== "convert" || (await ports.enableConvert()))
+      return (await ports.command({ type: action.kind, shard: name, ...lease })).ok;
+    // 0.4.0 starts a migration only through `plan`.
+    const plan = { type: "plan", ineligiblePeriod: ports.cooldownMs, keepsShards: true } as const;
+    return (await ports.command({ ...plan, ...lease })).ok;
   }
 
   /** Keeps the reasons in the directory, where every member's status finds them. */
@@ -186,6 +261,7 @@ export class AutomaticPlanner {
     const { ports } = this;
     const made = new Map<KeyspaceEntry, Decision[]>();
     for (const action of actions) {
+      if (action.kind === "convert") continue;
       const { keyspace } = action.shard;
       const decision = { at: ports.now(), kind: action.kind, text: describe(action) };
       made.set(keyspace, [...(made.get(keyspace) ?? []), decision]);
@@ -201,8 +277,9 @@ export class AutomaticPlanner {
 
 function describe(action: Action): string {
   const { name } = action.shard.entry;
-  if (action.kind === "split") return `split ${name}: ${action.reason}`;
   if (action.kind === "merge")
     return `merged ${name} into ${action.into.entry.name}: ${action.reason}`;
-  return `moved the leader of ${name} to ${action.to.name}: ${action.reason}`;
+  if (action.kind === "move")
+    return `moved the leader of ${name} to ${action.to.name}: ${action.reason}`;
+  return `split ${name}: ${action.reason}`;
 }

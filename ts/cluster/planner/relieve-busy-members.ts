@@ -26,7 +26,7 @@ export function relief({ members, shards }: ClusterLoad, isHeld: IsHeld): Action
     // The halves of a split are about to be measured.
     if (led.some(({ isSettled, cpu }) => !isSettled && cpu >= MERGE_CPU)) continue;
     for (const to of busiestFirst.toReversed()) {
-      if (gapBetween(from, to) < GAP_MIN || to.isSaturated) continue;
+      if (!canRelieve(from, to)) continue;
       const able = led.filter((it) => canMove(it) && !it.isLocal && it.transferees.includes(to));
       const actions = relieve(from, to, able, isHeld);
       if (actions.length > 0) return actions;
@@ -57,6 +57,10 @@ function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsH
   const idle = shards.filter((shard) => shard.cpu === 0 && !isHeld(shard));
   if (moved > 0 && moving.length + idle.length === shards.length) moving.push(...idle);
   return moving.map((shard) => ({ kind: "move", shard, to, reason: why }));
+}
+
+function canRelieve(from: Member, to: Member): boolean {
+  return gapBetween(from, to) >= GAP_MIN && !to.isSaturated;
 }
 
 /** How much less busy `to` is, in the time of `from`. */

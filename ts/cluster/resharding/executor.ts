@@ -2,26 +2,16 @@
 
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
-import { GROUP_WAIT_MS_MAX, TRANSFERS_AT_ONCE } from "../../base/limits.ts";
-import { nextPresplit, nextStartAt } from "../directory/plan.ts";
-import type { DirectoryShard } from "../directory/state.ts";
+import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import { isTransfer, type Workflow } from "../directory/workflow.ts";
-import { admitTransfers, type ClusterConditions } from "./admission.ts";
 import { TransferCapacity } from "./capacity.ts";
-import { dueConversions, hasLegacyShards } from "./conversions.ts";
 import { TransferPauses } from "./pauses.ts";
 import { type Cancel, stoppable, type WorkflowPorts } from "./ports.ts";
 import { WorkflowSteps } from "./steps.ts";
 import { FatalStepError } from "./transfer.ts";
 
-/** Once all other transfers have run this long, the last slot is reserved for other keyspaces. */
-const LAST_TRANSFER_AFTER_MS = 5_000;
 /** Failed attempts after which a split or merge is aborted, if no key has moved yet. */
 const COPY_ATTEMPTS = 10;
-/** Interval between planning passes for splits and merges. */
-const PLAN_PAUSE_MS = 50;
-/** Planning interval while all due transfers wait for their module or for the last slot. */
-const PLAN_AGAIN_MS = 500;
 /** Initial backoff after a failed workflow step. It doubles with each failure. */
 const STEP_RETRY_MS_MIN = 10;
 /** Longest backoff after a failed workflow step. */
@@ -33,7 +23,6 @@ const HANDOFF_RETRY_MS_MAX = 50;
 export interface ExecutorOptions {
   readonly workflowExecutionInterval: number;
   readonly workflowLockPeriod: number;
-  readonly shardIneligiblePeriodAfterSplitOrMerge: number;
 }
 
 /** The local execution state of one workflow. */
@@ -56,8 +45,8 @@ const NOTHING_TO_CANCEL: Cancel = () => undefined;
  * Runs workflows concurrently for one leadership term, committing each completed step and retrying
  * failed steps with backoff.
  *
- * Planning is driven by directory changes (`wake`) and cooldown timers; the execution interval is
- * only a fallback. All durable state is in the directory, so another node can resume after a crash.
+ * It is driven by directory changes (`wake`); the execution interval is only a fallback. All
+ * durable state is in the directory, so another node can resume after a crash.
  */
 export class WorkflowExecutor {
   /** The handoff pauses measured on this node. */
@@ -67,9 +56,6 @@ export class WorkflowExecutor {
   private readonly capacity = new TransferCapacity(() => this.ports.elapsed());
   private readonly tasks = new Map<number, Task>();
   private running = false;
-  private planning = false;
-  private lastPlanAt = Number.NEGATIVE_INFINITY;
-  private cancelPlan: Cancel = NOTHING_TO_CANCEL;
   private cancelTick: Cancel = NOTHING_TO_CANCEL;
 
   constructor(ports: WorkflowPorts, options: ExecutorOptions, pauses = new TransferPauses()) {
@@ -92,13 +78,11 @@ export class WorkflowExecutor {
       if (this.tasks.has(workflow.id)) continue;
       this.begin(workflow.id);
     }
-    this.planWhenDue();
   }
 
   /** Cancels all timers. Calls in flight trigger no further work. */
   stop(): void {
     this.running = false;
-    this.cancelPlan();
     this.cancelTick();
     for (const task of this.tasks.values()) task.cancelTimer();
     this.tasks.clear();
@@ -112,91 +96,10 @@ export class WorkflowExecutor {
     this.cancelTick = this.ports.schedule(workflowExecutionInterval, () => this.tick());
   }
 
-  // Planning
-
-  private planWhenDue(): void {
-    if (this.planning) return;
-    this.cancelPlan();
-    this.cancelPlan = NOTHING_TO_CANCEL;
-    const { ports, ineligiblePeriod } = this;
-    const startAt =
-      this.presplitCandidate() !== null || hasLegacyShards(ports.directory())
-        ? 0
-        : nextStartAt(ports.directory(), ineligiblePeriod);
-    if (startAt === null) return;
-    // A pause between plans, so that a plan that starts nothing can't turn into a busy loop.
-    const pause = this.lastPlanAt + PLAN_PAUSE_MS - ports.elapsed();
-    const delay = Math.max(Math.min(startAt - ports.now(), ineligiblePeriod + 1), pause);
-    if (delay <= 0) void this.plan();
-    else this.cancelPlan = ports.schedule(Math.ceil(delay), () => this.planWhenDue());
-  }
-
-  private async plan(): Promise<void> {
-    const { ports, ineligiblePeriod } = this;
-    const conditions: ClusterConditions = {
-      coverage: (keyspace) => ports.coverage(keyspace),
-      isDown: (group) => ports.isDown(group),
-      isStalled: this.isStalled(),
-    };
-    const conversions = dueConversions(ports.directory(), ports.now(), conditions);
-    if (conversions.length > 0 && (await this.convert(conversions))) return this.wake();
-    if (!this.running) return;
-    const plan = { type: "plan", ineligiblePeriod, keepsShards: true, ...this.lease() } as const;
-    const starts = admitTransfers(ports.directory(), plan, conditions);
-    if (starts.length === 0) {
-      this.cancelPlan = ports.schedule(PLAN_AGAIN_MS, () => this.planWhenDue());
-      return;
-    }
-    this.planning = true;
-    this.lastPlanAt = ports.elapsed();
-    // Without a leader or a majority nothing can be planned; the next tick tries again.
-    const [reply] = await Promise.all(
-      starts.map((start) => ports.command(start).catch(() => null)),
-    );
-    // Pre-split without a pause, because registration waits for those shards.
-    if (starts[0] !== plan && reply?.ok) this.lastPlanAt = Number.NEGATIVE_INFINITY;
-    this.planning = false;
-    this.wake();
-  }
-
-  /** Returns false while a member runs 0.4.0, in which case `plan` starts the conversions. */
-  private async convert(shards: readonly DirectoryShard[]): Promise<boolean> {
-    const { ports } = this;
-    this.planning = true;
-    const isEnabled = await ports.enableConvert();
-    const start = ({ name }: DirectoryShard) =>
-      ports.command({ type: "convert", shard: name, ...this.lease() });
-    if (isEnabled) await Promise.allSettled(shards.map(start));
-    this.lastPlanAt = ports.elapsed();
-    this.planning = false;
-    return isEnabled;
-  }
-
-  /** Whether long-running transfers occupy all slots but the last. */
-  private isStalled(): boolean {
-    const before = this.ports.elapsed() - LAST_TRANSFER_AFTER_MS;
-    const transfers = [...this.ports.directory().workflows.values()].filter(isTransfer);
-    const old = transfers.filter(
-      ({ id }) => (this.tasks.get(id)?.since ?? Number.POSITIVE_INFINITY) <= before,
-    );
-    return old.length >= TRANSFERS_AT_ONCE - 1;
-  }
-
-  private get ineligiblePeriod(): number {
-    return this.options.shardIneligiblePeriodAfterSplitOrMerge;
-  }
-
-  /** The shard to split for its keyspace's `minShards`. */
-  private presplitCandidate(): DirectoryShard | null {
-    return nextPresplit(this.ports.directory(), this.ports.now(), this.ineligiblePeriod);
-  }
-
   private lease() {
     const { node } = this.ports;
     return { node, now: this.ports.now(), lockPeriod: this.options.workflowLockPeriod };
   }
-
-  // One workflow
 
   private begin(id: number): void {
     const isActive = () => this.isCurrent(id, task) && this.ports.directory().workflows.has(id);
@@ -224,7 +127,8 @@ export class WorkflowExecutor {
         workflow = await this.step(workflow, task);
         task.attempts = 0;
       }
-      if (workflow === null && this.isCurrent(id, task)) this.forget(id);
+      // If the workflow is still in the directory, the next `wake` restarts it.
+      if (workflow === null && this.isCurrent(id, task)) this.tasks.delete(id);
     } catch (error) {
       this.retryLater(id, task, failed, error);
     }
@@ -232,12 +136,6 @@ export class WorkflowExecutor {
 
   private isCurrent(id: number, task: Task): boolean {
     return this.running && this.tasks.get(id) === task;
-  }
-
-  private forget(id: number): void {
-    // If the workflow is still in the directory, the next `wake` restarts it.
-    this.tasks.delete(id);
-    this.planWhenDue();
   }
 
   /** Acquires or renews a workflow's lease. Returns `null` if the workflow has finished. */

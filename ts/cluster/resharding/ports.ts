@@ -11,7 +11,6 @@ import type { DirectoryCommand, DirectoryReply } from "../directory/commands.ts"
 import type { DirectoryState, KeyspaceEntry } from "../directory/state.ts";
 import type { GroupReference, TransferWorkflow } from "../directory/workflow.ts";
 import type { FleetReplies } from "../placement/commands.ts";
-import type { KeyspaceCoverage } from "./admission.ts";
 
 /** A request to create a shard's group. */
 export interface CreateGroup extends GroupReference {
@@ -43,12 +42,6 @@ export interface WorkflowPorts extends Clock {
   term(): number;
   /** The directory as this node, its leader, has applied it. */
   directory(): DirectoryState;
-  /** Enables the directory's `convert` command. Returns false while a member runs 0.4.0. */
-  enableConvert(): Promise<boolean>;
-  /** How many reachable nodes can serve a keyspace. */
-  coverage(keyspace: string): KeyspaceCoverage;
-  /** Whether a group's quorum is unreachable or its local replica is unreadable. */
-  isDown(group: number): boolean;
   /** A command to the directory; resolves once it is applied here. */
   command(command: DirectoryCommand): Promise<DirectoryReply>;
   /** Adds a group to the fleet, or says that this token has added it already. */

@@ -108,7 +108,6 @@ export class ClusterController {
       {
         ...common,
         send: (command) => core.fleetCommand(command),
-        isAutomatic: (keyspace) => this.load.isAutomatic(keyspace),
         arriving: () => this.startupGrace.remaining,
         now: () => Date.now(),
       },
@@ -128,10 +127,7 @@ export class ClusterController {
       served: () => scheduler.servedMs,
       busy: () => performance.eventLoopUtilization().active,
     });
-    this.load = new LoadReporter({
-      ...loadPorts(core, this.leaderOffload),
-      changed: () => this.monitor.policiesChanged(),
-    });
+    this.load = new LoadReporter(loadPorts(core, this.leaderOffload));
     this.orphans = new OrphanCleaner({
       ...common,
       engine: core.engine,

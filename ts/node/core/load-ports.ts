@@ -8,10 +8,7 @@ import { machineId, SpareCores } from "../../cluster/planner/spare-cores.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 
 /** The measurements of this node's threads, shards and machine. */
-export function loadPorts(
-  core: NodeContext,
-  offload: LeaderOffload,
-): Omit<LoadReporterPorts, "changed"> {
+export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReporterPorts {
   const spareCores = new SpareCores();
   let machine: string | undefined;
   return {

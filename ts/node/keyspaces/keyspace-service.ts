@@ -30,9 +30,8 @@ import {
   type KeyspaceLabels,
   keyspaceOfShardName,
 } from "../../cluster/directory/state.ts";
-import { AUTOMATIC_POLICY_LEVEL } from "../../cluster/placement/feature-level.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
-import { AutomaticPlanner } from "../../cluster/planner/planner.ts";
+import { Planner } from "../../cluster/planner/planner.ts";
 import { WorkflowExecutor } from "../../cluster/resharding/executor.ts";
 import { TransferPauses } from "../../cluster/resharding/pauses.ts";
 import type { TransferEvent, WorkflowEvent } from "../../cluster/resharding/ports.ts";
@@ -65,7 +64,7 @@ type Success<T extends DirectoryCommand["type"]> = Extract<DirectoryReplies[T], 
 
 /**
  * Creates, changes and removes keyspaces on a member. It also reports shard statistics, and
- * executes workflows while this node leads the directory.
+ * plans and executes workflows while this node leads the directory.
  */
 export class KeyspaceService extends KeyspaceAccess {
   readonly adoption: PolicyAdoption;
@@ -77,7 +76,7 @@ export class KeyspaceService extends KeyspaceAccess {
   private readonly hosted: HostedKeyspaces;
   /** Recreated each time that this node becomes the directory's leader. */
   private executor: WorkflowExecutor | undefined;
-  private planner: AutomaticPlanner | undefined;
+  private planner: Planner | undefined;
 
   private constructor(core: Core, keyspaces: LocalKeyspaces, directoryGroup: number) {
     super(core, keyspaces);
@@ -94,7 +93,6 @@ export class KeyspaceService extends KeyspaceAccess {
     this.adoption = new PolicyAdoption({
       entry: (name) => this.entry(name),
       latest: (name) => this.ports.keyspace(name),
-      isSupported: () => core.features.isSupported(AUTOMATIC_POLICY_LEVEL),
       send: (command) => this.directory(command),
       schedule,
     });
@@ -113,6 +111,7 @@ export class KeyspaceService extends KeyspaceAccess {
     keyspaces.onDirectoryChange = () => {
       void service.hosted.bindAll();
       service.executor?.wake();
+      service.planner?.wake();
       service.thresholdChecks.addHalves(service.ports.directory());
     };
     keyspaces.onDirectoryLeader = (leading) => service.lead(leading);
@@ -349,7 +348,7 @@ export class KeyspaceService extends KeyspaceAccess {
     if (!leading) return;
     this.executor = new WorkflowExecutor(this.ports, this.core.settings, this.pauses);
     this.executor.start();
-    this.planner = new AutomaticPlanner(plannerPorts(this.core, this.ports), this.core.settings);
+    this.planner = new Planner(plannerPorts(this.core, this.ports), this.core.settings);
     this.planner.start();
   }
 

@@ -1,4 +1,4 @@
-/** Moves keyspaces from the default policies of older releases to the automatic policy. */
+/** Moves keyspaces from the default policies of releases up to 0.3.0 to the automatic policy. */
 
 import {
   AUTOMATIC_POLICY,
@@ -10,7 +10,7 @@ import type { SetKeyspaceOptions, SetPolicy } from "../../cluster/directory/comm
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import type { Cancel, Clock } from "../../cluster/resharding/ports.ts";
 
-/** Interval between attempts while older members remain or the directory is unavailable. */
+/** Interval between attempts while the directory is unavailable. */
 const ADOPTION_RETRY_MS = 5_000;
 
 /** Dependencies of `PolicyAdoption`. */
@@ -19,16 +19,12 @@ export interface PolicyAdoptionPorts extends Pick<Clock, "schedule"> {
   entry(name: string): KeyspaceEntry | undefined;
   /** A keyspace according to the directory's leader. */
   latest(name: string): Promise<KeyspaceEntry | null>;
-  /** Whether every member runs the automatic policy. */
-  isSupported(): boolean;
   send(command: SetPolicy | SetKeyspaceOptions): Promise<unknown>;
 }
 
 /**
- * Older releases did not record whether a policy was a default, so its fields decide. A keyspace
+ * Those releases did not record whether a policy was a default, so its fields decide. A keyspace
  * whose application chooses those same fields is marked with `keepsPolicy`, and is left alone.
- *
- * Adoption waits until all members are upgraded, so that an abandoned upgrade changes nothing.
  */
 export class PolicyAdoption {
   private readonly ports: PolicyAdoptionPorts;
@@ -61,7 +57,10 @@ export class PolicyAdoption {
   }
 
   private async attempt(name: string, policy: SplitMergePolicyFields): Promise<void> {
-    const isDone = await this.apply(name, policy).catch(() => false);
+    const isDone = await this.apply(name, policy).then(
+      () => true,
+      () => false,
+    );
     if (this.pending.get(name) !== policy || this.isStopped) return;
     if (isDone) this.pending.delete(name);
     else this.cancelRetry ??= this.ports.schedule(ADOPTION_RETRY_MS, () => this.retry());
@@ -72,15 +71,12 @@ export class PolicyAdoption {
     for (const [name, policy] of this.pending) void this.attempt(name, policy);
   }
 
-  /** Returns false if the change has to wait. */
-  private async apply(name: string, policy: SplitMergePolicyFields): Promise<boolean> {
+  private async apply(name: string, policy: SplitMergePolicyFields): Promise<void> {
     const { ports } = this;
-    if (!mayAdopt(ports.entry(name))) return true;
+    if (!mayAdopt(ports.entry(name))) return;
     if (!isAutomatic(policy)) await this.keep(name);
-    else if (!ports.isSupported()) return false;
     else if (mayAdopt(await ports.latest(name)) && this.pending.get(name) === policy)
       await ports.send({ type: "setPolicy", name, policy: AUTOMATIC_POLICY });
-    return true;
   }
 
   private async keep(name: string): Promise<void> {

@@ -1,16 +1,25 @@
-/** Connects the automatic policy's planner to a node. */
+/** Connects the planner to a node. */
 
 import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { FAULT_TOLERANT_VOTERS } from "../../base/limits.ts";
 import { OWN_CALL } from "../../calls/call.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
-import { AUTOMATIC_POLICY_LEVEL } from "../../cluster/placement/feature-level.ts";
-import { canLead, groupById } from "../../cluster/placement/state.ts";
+import {
+  canLead,
+  eligibleNodes,
+  groupById,
+  isReachable,
+  votersOf,
+} from "../../cluster/placement/state.ts";
+import { majority } from "../../cluster/placement/targets.ts";
 import { firstLeader } from "../../cluster/planner/first-leader.ts";
 import { LOAD_CALL, type MemberLoad } from "../../cluster/planner/load-reporter.ts";
+import { CONVERT_LEVEL } from "../../cluster/planner/migrations.ts";
 import type { PlannerPorts } from "../../cluster/planner/planner.ts";
 import type { WorkflowPorts } from "../../cluster/resharding/ports.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { Core } from "../core/core.ts";
+import { keyspaceModule } from "../keyspaces/local-keyspaces.ts";
 
 /** A member that takes longer to report is stalled, and its leaders move for that reason. */
 const LOAD_CALL_MS = 2_000;
@@ -26,9 +35,26 @@ export function plannerPorts(core: Core, workflows: WorkflowPorts): PlannerPorts
     schedule,
     directory: () => workflows.directory(),
     command: (command) => workflows.command(command),
-    isDown: (group) => workflows.isDown(group),
+    cooldownMs: core.settings.shardIneligiblePeriodAfterSplitOrMerge,
+    coverage(keyspace) {
+      const able = eligibleNodes(core.fleet, keyspaceModule(keyspace)).length;
+      if (able === 0) return "none";
+      const replicas = workflows.directory().keyspaces.get(keyspace)?.settings.replicas ?? 0;
+      const isLasting = replicas >= Math.min(able, FAULT_TOLERANT_VOTERS);
+      return isLasting && able === core.fleet.nodes.size ? "all" : "few";
+    },
+    isDown(group) {
+      const { fleet, engine } = core;
+      const reached = votersOf(fleet, group).filter((node) => isReachable(fleet, node));
+      const needed = majority(groupById(fleet, group)?.members.length ?? 0);
+      return reached.length < needed || engine.damaged(group) === "state";
+    },
     fleet: () => core.fleet,
-    isSupported: () => core.features.isSupported(AUTOMATIC_POLICY_LEVEL),
+    async enableConvert() {
+      const { features } = core;
+      if (features.isSupported(CONVERT_LEVEL)) await features.require(CONVERT_LEVEL);
+      return features.isEnabled(CONVERT_LEVEL);
+    },
     poll: async (node, keyspaces) =>
       node === core.nodeId
         ? core.controller.load.report(keyspaces)
@@ -51,7 +77,6 @@ export async function joinLeaders(
   const group = groupById(core.fleet, id);
   const [creator, second] = group?.members ?? [];
   if (group === undefined || creator === undefined || second === undefined) return;
-  if (!core.features.isSupported(AUTOMATIC_POLICY_LEVEL)) return;
   // Even the creator must be recorded, or balancing would pick a leader by hash.
   const node = firstLeader(group, directory, core.fleet) ?? creator;
   const movesNow = node !== creator && canLead(core.fleet, group, node);
@@ -60,7 +85,7 @@ export async function joinLeaders(
     while (core.isOpen && !deadline.isOver() && !(await isDone()))
       await pause(FIRST_LEADER_POLL_MS);
   };
-  // Before the confirmation, the preference would wait for the next balancing round.
+  // A preference for a group that is not yet created takes effect only in the next balancing round.
   if (movesNow) await until(() => groupById(core.fleet, id)?.created !== false);
   await core.fleetCommand({ type: "preferLeader", name: group.name, node, spreads: true });
   if (movesNow) await until(async () => (await core.reads.leader(id, OWN_CALL)) === node);

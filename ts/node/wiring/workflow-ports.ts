@@ -3,7 +3,7 @@
 import { decodeMessage, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pickOverrides } from "../../base/group-overrides.ts";
-import { FAULT_TOLERANT_VOTERS, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
+import { UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
 import { isAutomatic } from "../../base/policy.ts";
 import { type CallSettings, OWN_CALL, refusalOf } from "../../calls/call.ts";
 import type {
@@ -15,16 +15,7 @@ import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/stat
 import type { GroupReference } from "../../cluster/directory/workflow.ts";
 import type { FleetReplies } from "../../cluster/placement/commands.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
-import {
-  canLead,
-  eligibleNodes,
-  groupById,
-  isReachable,
-  votersOf,
-} from "../../cluster/placement/state.ts";
-import { majority } from "../../cluster/placement/targets.ts";
-import type { KeyspaceCoverage } from "../../cluster/resharding/admission.ts";
-import { CONVERT_LEVEL } from "../../cluster/resharding/conversions.ts";
+import { canLead, eligibleNodes, groupById, isReachable } from "../../cluster/placement/state.ts";
 import type {
   Cancel,
   CreateGroup,
@@ -106,28 +97,6 @@ export class NodeWorkflowPorts implements WorkflowPorts {
     const state = this.keyspaces.directory;
     if (state === undefined) throw new RaftKVError("NOT_ACTIVE", "the directory is not open");
     return state;
-  }
-
-  async enableConvert(): Promise<boolean> {
-    const { features } = this.core;
-    if (features.isSupported(CONVERT_LEVEL)) await features.require(CONVERT_LEVEL).catch(() => {});
-    return features.isEnabled(CONVERT_LEVEL);
-  }
-
-  coverage(keyspace: string): KeyspaceCoverage {
-    const { fleet } = this.core;
-    const able = eligibleNodes(fleet, keyspaceModule(keyspace)).length;
-    if (able === 0) return "none";
-    const replicas = this.directory().keyspaces.get(keyspace)?.settings.replicas ?? 0;
-    const isLasting = replicas >= Math.min(able, FAULT_TOLERANT_VOTERS);
-    return isLasting && able === fleet.nodes.size ? "all" : "few";
-  }
-
-  isDown(group: number): boolean {
-    const { fleet, engine } = this.core;
-    const reached = votersOf(fleet, group).filter((node) => isReachable(fleet, node));
-    const needed = majority(groupById(fleet, group)?.members.length ?? 0);
-    return reached.length < needed || engine.damaged(group) === "state";
   }
 
   command(command: DirectoryCommand, call?: CallSettings): Promise<DirectoryReply> {

@@ -1,6 +1,6 @@
 /** Shard leadership is balanced across nodes while calls continue. */
 import { expect, it } from "vitest";
-import { SPREAD_AFTER_MS } from "../../../../ts/cluster/health/node-monitor.ts";
+import { SPREAD_AFTER_MS } from "../../../../ts/cluster/planner/planner.ts";
 import type { ValuePerKey } from "../../../../ts/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { coreOf } from "../support/internals.ts";

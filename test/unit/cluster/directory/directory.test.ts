@@ -1,7 +1,7 @@
 import { describe, expect, test, vi } from "vitest";
 import { TRANSFERS_AT_ONCE } from "../../../../ts/base/limits.ts";
-import { nextPresplit, nextStartAt } from "../../../../ts/cluster/directory/plan.ts";
 import { HASH_SPACE, wasShardName } from "../../../../ts/cluster/directory/state.ts";
+import { minShardsSplits } from "../../../../ts/cluster/planner/split-thresholds.ts";
 import { Directory, INELIGIBLE_MS } from "./model.ts";
 
 const HALF = HASH_SPACE / 2;
@@ -44,9 +44,9 @@ describe("register and deregister", () => {
     const directory = new Directory();
     directory.open("kv", { minShards, maxShards: minShards });
     for (;;) {
-      const next = nextPresplit(directory.state, directory.now, INELIGIBLE_MS);
+      const [next] = minShardsSplits(directory.state, directory.conditions());
       const latest = directory.running().at(-1);
-      if (next !== null) directory.send({ type: "split", shard: next.name });
+      if (next) directory.send({ type: "split", shard: next.shard.entry.name });
       else if (latest !== undefined) directory.finish(latest.id);
       else break;
     }
@@ -59,10 +59,10 @@ describe("register and deregister", () => {
     const directory = new Directory();
     for (let at = 0; at < 20; at++) directory.open(`open-${at}`);
     for (let at = 0; at < 20; at++) directory.register(`new-${at}`);
-    const { state, now } = directory;
+    const { state } = directory;
     const walks = vi.spyOn(state.workflows, "values");
-    expect(nextPresplit(state, now, INELIGIBLE_MS)).toBeNull();
-    expect(nextStartAt(state, INELIGIBLE_MS)).toBeNull();
+    expect(minShardsSplits(state, directory.conditions())).toEqual([]);
+    expect(directory.due()).toEqual([]);
     expect(walks.mock.calls.length).toBeLessThan(10);
   });
 
@@ -190,7 +190,7 @@ describe("splits and merges", () => {
     const policy = { ...directory.state.keyspaces.get("kv")!.policy, maxKeysPerShard: undefined };
     directory.send({ type: "setPolicy", name: "kv", policy });
     expect(directory.plan()).toEqual([]);
-    expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBeNull();
+    expect(directory.nextStartAt()).toBeNull();
   });
 
   test("two neighbours are merged when they are small together", () => {
@@ -218,7 +218,7 @@ describe("splits and merges", () => {
     directory.report({ kv_0: 300 });
     directory.finish(directory.plan()[0]!.id);
     directory.report({ kv_0: 150, [`kv_${HALF}`]: 150 });
-    expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBe(directory.now);
+    expect(directory.nextStartAt()).toBe(directory.now);
     expect(directory.plan().length).toBe(2);
   });
 
@@ -232,7 +232,7 @@ describe("splits and merges", () => {
     const figures = { ...directory.shards()[0]!.shard, keyspace: "kv", keys: 60, size: 0 };
     directory.send({ type: "report", shards: [{ ...figures, load: 11 }] });
     expect(directory.plan()).toEqual([]);
-    expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBe(changedAt + INELIGIBLE_MS);
+    expect(directory.nextStartAt()).toBe(changedAt + INELIGIBLE_MS);
     directory.now = changedAt + INELIGIBLE_MS;
     expect(directory.plan()).toMatchObject([{ kind: "split", sender: { name: "kv_0" } }]);
   });
@@ -245,7 +245,7 @@ describe("splits and merges", () => {
     const changedAt = directory.now;
     directory.report({ kv_0: 1, [`kv_${HALF}`]: 1 });
     expect(directory.plan()).toEqual([]);
-    expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBe(changedAt + INELIGIBLE_MS);
+    expect(directory.nextStartAt()).toBe(changedAt + INELIGIBLE_MS);
   });
 
   test("a newly merged shard is not split during its cooldown", () => {
@@ -254,7 +254,7 @@ describe("splits and merges", () => {
     const changedAt = directory.now;
     directory.report({ kv_0: 101 });
     expect(directory.plan()).toEqual([]);
-    expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBe(changedAt + INELIGIBLE_MS);
+    expect(directory.nextStartAt()).toBe(changedAt + INELIGIBLE_MS);
   });
 
   test("an aborted split is retried after the cooldown", () => {
@@ -269,7 +269,7 @@ describe("splits and merges", () => {
     const changedAt = directory.now;
     directory.report({ kv_0: 150 });
     expect(directory.plan()).toEqual([]);
-    expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBe(changedAt + INELIGIBLE_MS);
+    expect(directory.nextStartAt()).toBe(changedAt + INELIGIBLE_MS);
   });
 
   test("statistics for an outdated range are ignored", () => {
@@ -302,7 +302,7 @@ describe("splits and merges", () => {
     }
     const started = directory.plan();
     expect(started.length).toBe(TRANSFERS_AT_ONCE);
-    expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBeNull();
+    expect(directory.nextStartAt()).toBeNull();
     // The hottest were first.
     expect(started.map((w) => w.keyspace)).not.toContain("k0");
     directory.finish(started[0]!.id);

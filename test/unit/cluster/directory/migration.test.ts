@@ -1,14 +1,13 @@
 /** Planning the migration of legacy shards. */
 import { expect, test } from "vitest";
 import { MIGRATION_RETRY_MS, TRANSFERS_AT_ONCE } from "../../../../ts/base/limits.ts";
-import { nextStartAt } from "../../../../ts/cluster/directory/plan.ts";
 import { HASH_SPACE, wasShardName } from "../../../../ts/cluster/directory/state.ts";
 import type { MigrationWorkflow } from "../../../../ts/cluster/directory/workflow.ts";
+import { admit } from "../../../../ts/cluster/planner/admission.ts";
 import {
   CONVERSION_RETRY_MS,
-  dueConversions,
-  hasLegacyShards,
-} from "../../../../ts/cluster/resharding/conversions.ts";
+  migrations as dueMigrations,
+} from "../../../../ts/cluster/planner/migrations.ts";
 import { Directory, INELIGIBLE_MS } from "./model.ts";
 
 const HALF = `kv_${HASH_SPACE / 2}`;
@@ -28,7 +27,7 @@ function isKept(directory: Directory, keyspace = "kv"): boolean {
 test("migration replaces each shard with a native one that can be split and merged", () => {
   const directory = withTwoShards();
   expect(directory.plan()).toEqual([]);
-  expect(hasLegacyShards(directory.state)).toBe(true);
+  expect(dueMigrations(directory.state).length > 0).toBe(true);
   const migrations = directory.plan(true) as MigrationWorkflow[];
   expect(
     migrations.map(({ kind, sender, receiver }) => [kind, sender.name, receiver.name]),
@@ -47,8 +46,8 @@ test("migration replaces each shard with a native one that can be split and merg
   expect(directory.names("kv")).toEqual(["kv_0b", `${HALF}b`]);
   expect(wasShardName(directory.state, "kv_0")).toBe(true);
   expect(directory.plan(true)).toEqual([]);
-  expect(hasLegacyShards(directory.state)).toBe(false);
-  expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBeNull();
+  expect(dueMigrations(directory.state).length > 0).toBe(false);
+  expect(directory.nextStartAt()).toBeNull();
 
   const merge = directory.send({ type: "merge", shard: `${HALF}b` });
   directory.finish(merge.ok ? merge.workflow.id : 0);
@@ -96,19 +95,21 @@ test("the number of concurrent migrations is limited", () => {
   for (const name of names) directory.open(name);
   const migrations = directory.plan(true);
   expect(migrations).toHaveLength(TRANSFERS_AT_ONCE);
-  expect(nextStartAt(directory.state, INELIGIBLE_MS)).toBeNull();
+  expect(directory.nextStartAt()).toBeNull();
   directory.finish(migrations[0]!.id);
   expect(directory.plan(true)).toHaveLength(1);
 });
 
 /** Starts the conversions that are due while only one keyspace is open, and names their shards. */
 function convert(directory: Directory, opened = "kv"): string[] {
-  const due = dueConversions(directory.state, directory.now, {
-    coverage: (keyspace) => (keyspace === opened ? "all" : "none"),
-    isDown: () => false,
+  const conditions = directory.conditions({
+    coverage: (name) => (name === opened ? "all" : "none"),
   });
-  for (const { name } of due) directory.send({ type: "convert", shard: name });
-  return due.map(({ name }) => name);
+  const due = admit(dueMigrations(directory.state), directory.state, conditions).map(
+    ({ shard }) => shard.entry.name,
+  );
+  for (const shard of due) directory.send({ type: "convert", shard });
+  return due;
 }
 
 test("an opened keyspace converts although unopened ones hold all transfer slots", () => {

@@ -17,6 +17,10 @@ import {
   isTransfer,
   type Workflow,
 } from "../../../../ts/cluster/directory/workflow.ts";
+import type { Action } from "../../../../ts/cluster/planner/action.ts";
+import { admit, type Conditions } from "../../../../ts/cluster/planner/admission.ts";
+import { thresholdMerges } from "../../../../ts/cluster/planner/merge-thresholds.ts";
+import { thresholdSplits } from "../../../../ts/cluster/planner/split-thresholds.ts";
 
 export const POLICY: SplitMergePolicyFields = {
   maxShards: 8,
@@ -75,10 +79,41 @@ export class Directory {
     return this.send({ type: "report", now, shards });
   }
 
+  conditions(given: Partial<Conditions> = {}): Conditions {
+    return {
+      now: () => this.now,
+      coverage: () => "all",
+      isDown: () => false,
+      cooldownMs: INELIGIBLE_MS,
+      ...given,
+    };
+  }
+
+  /** The splits and merges that the planner would start for explicit policies. */
+  due(given: Partial<Conditions> = {}): Action[] {
+    const { state } = this;
+    return admit(
+      [...thresholdSplits(state), ...thresholdMerges(state)],
+      state,
+      this.conditions(given),
+    );
+  }
+
+  /** When the planner would start the first of them, or `null` if the state must change first. */
+  nextStartAt(): number | null {
+    for (let at = this.now; at <= this.now + INELIGIBLE_MS; at++)
+      if (this.due({ now: () => at }).length > 0) return at;
+    return null;
+  }
+
+  /** Sends the frozen `plan` command, and checks that the planner's rules choose the same. */
   plan(keepsShards = false): Workflow[] {
+    const due = this.due().map(({ kind, shard }) => [kind, shard.entry.name]);
     const plan = { type: "plan", ineligiblePeriod: INELIGIBLE_MS, keepsShards } as const;
-    const { started } = this.send(plan);
-    return started.map((id) => this.state.workflows.get(id)!);
+    const started = this.send(plan).started.map((id) => this.state.workflows.get(id)!);
+    const chosen = started.filter(isTransfer).map(({ kind, sender }) => [kind, sender.name]);
+    if (chosen.every(([kind]) => kind !== "convert")) expect(due).toEqual(chosen);
+    return started;
   }
 
   /** Reports the workflow's current step as complete. */

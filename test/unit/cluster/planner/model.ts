@@ -4,9 +4,10 @@ import { type Decision, HASH_SPACE } from "../../../../ts/cluster/directory/stat
 import type { Workflow } from "../../../../ts/cluster/directory/workflow.ts";
 import { firstLeader } from "../../../../ts/cluster/planner/first-leader.ts";
 import { type LedShard, LoadReporter } from "../../../../ts/cluster/planner/load-reporter.ts";
-import { AutomaticPlanner } from "../../../../ts/cluster/planner/planner.ts";
+import { Planner } from "../../../../ts/cluster/planner/planner.ts";
 import { Directory } from "../directory/model.ts";
 import { Fleet } from "../placement/harness.ts";
+import { Timers } from "../timers.ts";
 
 export const MIB: number = 2 ** 20;
 const SECOND = 1_000;
@@ -46,7 +47,9 @@ export class Cluster {
   readonly decisions: Decision[] = [];
   /** The cores of each machine. */
   cores = 4;
-  isSupported = true;
+  /** Whether commands to the fleet are lost. */
+  losesMoves = false;
+  moves = 0;
   polls = 0;
   private readonly reporters = new Map<number, LoadReporter>();
   private readonly totals = new Map<
@@ -55,7 +58,8 @@ export class Cluster {
   >();
   /** The share of the offered load that is served. Callers wait for the slowest shard. */
   served = 1;
-  private nextRound: () => unknown = () => undefined;
+  private readonly timers = new Timers();
+  private planner: Planner | undefined;
 
   constructor(count = 3) {
     const ids = Array.from({ length: count }, (_, at) => at + 1);
@@ -67,30 +71,34 @@ export class Cluster {
   /** Starts a planner without a past, as after a change of the directory's leader. */
   startPlanner(): void {
     const { directory, fleet } = this;
-    const planner = new AutomaticPlanner(
+    this.planner?.stop();
+    this.planner = new Planner(
       {
         node: 1,
         now: () => directory.now,
-        schedule: (_, callback) => {
-          this.nextRound = callback;
-          return () => undefined;
-        },
+        schedule: (delay, callback) => this.timers.add(directory.now + delay, callback),
         directory: () => directory.state,
         command: async (command) => directory.send(command),
         isDown: () => false,
         fleet: () => fleet.state,
-        isSupported: () => this.isSupported,
+        coverage: () => "all",
+        cooldownMs: 2 * SECOND,
+        enableConvert: async () => true,
         poll: async (node, keyspaces) => {
           this.polls++;
           if (this.node(node).isDown) throw new Error("down");
           return this.reporters.get(node)!.report(keyspaces);
         },
-        preferLeader: async (command) => fleet.send(command),
+        preferLeader: async (command) => {
+          this.moves++;
+          if (this.losesMoves) throw new Error("lost");
+          return fleet.send(command);
+        },
         decided: (_, decision) => this.decisions.push(decision),
       },
-      { statsCollectionInterval: SECOND, shardIneligiblePeriodAfterSplitOrMerge: 2 * SECOND },
+      { statsCollectionInterval: SECOND, workflowExecutionInterval: SECOND },
     );
-    planner.start();
+    this.planner.start();
   }
 
   node(id: number): Node {
@@ -99,7 +107,9 @@ export class Cluster {
 
   open(name: string, demand: Demand = {}, policy: SplitMergePolicyFields = AUTOMATIC_POLICY): void {
     this.demands.set(name, demand);
-    this.directory.register(name, policy);
+    this.directory.register(name, { maxKeysPerShard: undefined, ...policy }, name, {
+      isKept: true,
+    });
     this.finishWorkflows();
   }
 
@@ -140,7 +150,9 @@ export class Cluster {
     for (let second = 0; second < seconds; second++) {
       each(second);
       this.work();
-      await this.nextRound();
+      const { timers, directory } = this;
+      for (let due = timers.next(directory.now); due; due = timers.next(directory.now))
+        await due.callback();
       this.fleet.confirmAll();
       this.finishWorkflows();
     }
@@ -167,7 +179,6 @@ export class Cluster {
         const spareCores = Math.max(0, cores - application - shards * this.served);
         return { machine, memory, isUnfit, spareCores, capacity };
       },
-      changed: () => undefined,
     });
     this.reporters.set(id, reporter);
   }

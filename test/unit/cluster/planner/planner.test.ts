@@ -1,6 +1,7 @@
 /** The automatic policy under computed load: what it changes, and that it then stays still. */
 import { describe, expect, test } from "vitest";
-import { AUTOMATIC_POLICY } from "../../../../ts/base/policy.ts";
+import { SPREAD_AFTER_MS } from "../../../../ts/cluster/planner/planner.ts";
+import { POLICY } from "../directory/model.ts";
 import { Cluster, type Demand, MIB } from "./model.ts";
 
 /** Seconds: longer than the longest hold, and enough for any change. */
@@ -261,20 +262,37 @@ describe("leaders", () => {
 });
 
 describe("scope", () => {
-  test("explicit policies are left alone, and cause no polls", async () => {
+  test("explicit policies ignore the measured load, and cause no polls", async () => {
     const cluster = new Cluster();
-    cluster.open("k", { module: 5, bytes: 1_000 * MIB }, { ...AUTOMATIC_POLICY, maxShards: 64 });
+    cluster.open("k", { module: 5, bytes: 1_000 * MIB }, POLICY);
     expect(await cluster.run(A_WHILE)).toEqual([]);
-    expect(cluster.polls).toBe(3);
+    expect(cluster.leaders()).toHaveLength(1);
+    expect(cluster.polls).toBe(0);
   });
 
-  test("a quiet cluster is polled every fifth interval, and an older one never", async () => {
+  test("their leaders spread once the fleet is stable, also after lost commands", async () => {
+    const cluster = new Cluster();
+    cluster.open("k", {}, { ...POLICY, minShards: 3 });
+    await cluster.run(3);
+    for (const name of cluster.directory.names("k")!) cluster.lead(name, 1);
+    const seconds = SPREAD_AFTER_MS / 1_000;
+    await cluster.run(seconds - 1);
+    cluster.fleet.add("g", "t");
+    cluster.fleet.confirmAll();
+    await cluster.run(seconds - 1);
+    expect(cluster.moves).toBe(0);
+    cluster.losesMoves = true;
+    await cluster.run(seconds);
+    cluster.losesMoves = false;
+    await cluster.run(10 * seconds);
+    expect(cluster.leaders().sort()).toEqual([1, 2, 3]);
+    expect(cluster.moves).toBe(4);
+  });
+
+  test("a quiet cluster is polled every fifth interval", async () => {
     const cluster = clusterWith({});
     await cluster.run(20);
     cluster.polls = 0;
-    await cluster.run(100);
-    expect(cluster.polls).toBe(3 * 20);
-    cluster.isSupported = false;
     await cluster.run(100);
     expect(cluster.polls).toBe(3 * 20);
   });

@@ -17,6 +17,7 @@ import { type GroupReference, isTransfer } from "../../../../ts/cluster/director
 import type { FleetCommand, FleetReplies } from "../../../../ts/cluster/placement/commands.ts";
 import { fleetImage } from "../../../../ts/cluster/placement/state.ts";
 import { fleetModule } from "../../../../ts/cluster/placement/state-machine.ts";
+import { Planner } from "../../../../ts/cluster/planner/planner.ts";
 import { WorkflowExecutor } from "../../../../ts/cluster/resharding/executor.ts";
 import type {
   Cancel,
@@ -93,6 +94,7 @@ export class Simulation {
   /** False while a member runs 0.4.0. */
   hasConvert = true;
   executor: WorkflowExecutor | null = null;
+  private planner: Planner | null = null;
   reporter: StatisticsReporter;
   failure: unknown = null;
   /** Virtual milliseconds. */
@@ -161,13 +163,31 @@ export class Simulation {
     this.node = node;
     this.executor?.stop();
     this.terms++;
-    this.executor = new WorkflowExecutor(this.ports(node, this.terms), OPTIONS);
+    const ports = this.ports(node, this.terms);
+    this.executor = new WorkflowExecutor(ports, OPTIONS);
     this.executor.start();
+    this.planner?.stop();
+    this.planner = new Planner(
+      {
+        ...ports,
+        cooldownMs: OPTIONS.shardIneligiblePeriodAfterSplitOrMerge,
+        enableConvert: async () => this.keepsShards && this.hasConvert,
+        coverage: () => "all",
+        isDown: () => false,
+        fleet: () => this.fleet.state,
+        preferLeader: async (command) => this.tellFleet(command),
+        poll: () => Promise.reject(new Error("no policy is automatic")),
+        decided: () => undefined,
+      },
+      OPTIONS,
+    );
+    this.planner.start();
   }
 
   stop(): void {
     this.executor?.stop();
     this.executor = null;
+    this.planner?.stop();
     this.reporter.stop();
   }
 
@@ -353,9 +373,6 @@ export class Simulation {
       elapsed: () => this.time,
       schedule: (delay, callback) => this.schedule(delay, callback),
       directory: () => this.directoryState(),
-      enableConvert: async () => this.keepsShards && this.hasConvert,
-      coverage: () => "all",
-      isDown: () => false,
       command: (command) => {
         const { keepsShards } = this;
         const logged = command.type === "plan" ? { ...command, keepsShards } : command;
@@ -422,6 +439,7 @@ export class Simulation {
   tellDirectory(command: DirectoryCommand): DirectoryReply {
     const reply = applyEncoded(this.directory, command) as DirectoryReply;
     this.executor?.wake();
+    this.planner?.wake();
     if (!this.idle()) this.wakeClients();
     return reply;
   }

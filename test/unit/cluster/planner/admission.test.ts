@@ -1,10 +1,7 @@
 /** Stalled transfers of one keyspace do not block other keyspaces. */
 import { expect, test } from "vitest";
 import { TRANSFERS_AT_ONCE } from "../../../../ts/base/limits.ts";
-import {
-  admitTransfers,
-  type ClusterConditions,
-} from "../../../../ts/cluster/resharding/admission.ts";
+import { type Conditions, STALLED_AFTER_MS } from "../../../../ts/cluster/planner/admission.ts";
 import { Directory, INELIGIBLE_MS } from "../directory/model.ts";
 
 /** Creates "many", with 32 shards of `keys` keys each, and "one", with one unreported shard. */
@@ -24,21 +21,10 @@ function withManyShards(keys: number): Directory {
 }
 
 /** Starts the admitted transfers and returns the keyspaces of all running ones. */
-function start(
-  directory: Directory,
-  given: Partial<ClusterConditions> = {},
-  keepsShards = false,
-): string[] {
-  const { node, now, state } = directory;
-  const plan = { node, now, lockPeriod: 0, ineligiblePeriod: INELIGIBLE_MS, keepsShards };
-  const circumstances = {
-    coverage: () => "few" as const,
-    isDown: () => false,
-    isStalled: false,
-    ...given,
-  };
-  for (const command of admitTransfers(state, { type: "plan", ...plan }, circumstances)) {
-    expect(directory.send(command).ok).toBe(true);
+function start(directory: Directory, given: Partial<Conditions> = {}): string[] {
+  for (const { kind, shard } of directory.due({ coverage: () => "few", ...given })) {
+    const type = kind === "merge" ? kind : "split";
+    expect(directory.send({ type, shard: shard.entry.name }).ok).toBe(true);
   }
   return directory.running().map(({ keyspace }) => keyspace);
 }
@@ -48,12 +34,13 @@ test.each([
   ["merges", 1],
 ])("%s reserve the last slot, which another keyspace gets if they stall", (_kind, keys) => {
   const directory = withManyShards(keys);
+  const stalled = { now: () => directory.now + STALLED_AFTER_MS };
   const allButOne = Array(TRANSFERS_AT_ONCE - 1).fill("many");
   expect(start(directory)).toEqual(allButOne);
-  expect(start(directory, { isStalled: true })).toEqual(allButOne);
+  expect(start(directory, stalled)).toEqual(allButOne);
   directory.report({ one_0: 101 });
   expect(start(directory)).toEqual(allButOne);
-  expect(start(directory, { isStalled: true })).toEqual([...allButOne, "one"]);
+  expect(start(directory, stalled)).toEqual([...allButOne, "one"]);
 });
 
 test("a keyspace that all nodes serve may use every slot", () => {
@@ -81,7 +68,7 @@ test.each([
 test("no transfer starts if no node has the keyspace's module", () => {
   const directory = withManyShards(1_000);
   directory.report({ one_0: 101 });
-  expect(start(directory, { coverage: () => "none" }, true)).toEqual([]);
+  expect(start(directory, { coverage: () => "none" })).toEqual([]);
   expect(start(directory, { coverage: (name) => (name === "one" ? "all" : "none") })).toEqual([
     "one",
   ]);
