@@ -18,10 +18,10 @@ import type {
   SetKeyspaceOptions,
   SetPolicy,
 } from "./commands.ts";
-import { startConversion } from "./plan.ts";
 import { replayPlan } from "./plan-replay.ts";
 import { addKeyspace, advance, cancelKeyspace, claim, fail, withoutSender } from "./progress.ts";
 import { startRequestedTransfer } from "./requested-transfers.ts";
+import { startConversion } from "./start-transfers.ts";
 import {
   type DirectoryShard,
   type DirectoryState,

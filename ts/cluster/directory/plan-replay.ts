@@ -15,7 +15,7 @@ import {
   startMerge,
   startMigration,
   startSplit,
-} from "./plan.ts";
+} from "./start-transfers.ts";
 import { type DirectoryState, type KeyspaceEntry, needsMigration } from "./state.ts";
 
 /** Of the candidates of one kind whose cooldown has ended, the first with the lowest rank starts. */

@@ -8,7 +8,7 @@ import {
   runningTransfers,
   startMerge,
   startSplit,
-} from "./plan.ts";
+} from "./start-transfers.ts";
 import {
   type DirectoryShard,
   type DirectoryState,

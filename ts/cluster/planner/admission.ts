@@ -8,7 +8,7 @@
  */
 
 import { TRANSFERS_AT_ONCE } from "../../base/limits.ts";
-import { pendingShards, remainingShards } from "../directory/plan.ts";
+import { pendingShards, remainingShards } from "../directory/start-transfers.ts";
 import { type DirectoryShard, type DirectoryState, isLegacyShard } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
 import type { Action } from "./action.ts";

@@ -3,9 +3,9 @@
 import { isAutomatic } from "../../base/policy.ts";
 import type { DirectoryShard, DirectoryState, KeyspaceEntry } from "../directory/state.ts";
 import type { FleetGroup } from "../placement/group.ts";
-import { ableLeaders, isMovable } from "../placement/leader-spreading.ts";
 import { type FleetState, groupById } from "../placement/state.ts";
 import type { MemberLoad, ShardLoad } from "./load-reporter.ts";
+import { ableLeaders, isMovable } from "./spread-leaders.ts";
 
 /** The number of consecutive reports over which load counts as sustained. */
 export const WINDOW_ROUNDS = 5;

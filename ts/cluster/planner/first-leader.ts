@@ -3,9 +3,9 @@
 import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
 import type { FleetGroup } from "../placement/group.ts";
-import { ableLeaders } from "../placement/leader-spreading.ts";
 import { type FleetState, groupById } from "../placement/state.ts";
 import { automaticKeyspaces } from "./cluster-load.ts";
+import { ableLeaders } from "./spread-leaders.ts";
 
 /**
  * The leader of the shard that this one is split from, or else the voter that leads the most

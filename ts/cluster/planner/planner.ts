@@ -1,9 +1,8 @@
 /** Decides splits, merges, migrations and leaders while this node leads the directory. */
 
-import { runningTransfers } from "../directory/plan.ts";
+import { runningTransfers } from "../directory/start-transfers.ts";
 import { type Decision, type KeyspaceEntry, shardName } from "../directory/state.ts";
 import type { PreferLeader } from "../placement/commands.ts";
-import { spreadingRound } from "../placement/leader-spreading.ts";
 import type { FleetState } from "../placement/state.ts";
 import type { Cancel, WorkflowPorts } from "../resharding/ports.ts";
 import type { Action } from "./action.ts";
@@ -24,6 +23,7 @@ import { merges, thresholdMerges } from "./merge-thresholds.ts";
 import { migrations } from "./migrations.ts";
 import { relief } from "./relieve-busy-members.ts";
 import { minShardsSplits, sizeSplits, thresholdSplits } from "./split-thresholds.ts";
+import { spreadingRound } from "./spread-leaders.ts";
 
 /** Load over a shorter `statsCollectionInterval` would be mostly noise. */
 const INTERVAL_MS_MIN = 1_000;

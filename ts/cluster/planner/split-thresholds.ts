@@ -1,7 +1,7 @@
 /** When a shard is large or busy enough to split, under either kind of policy. */
 
 import { isAutomatic, loadRatio, type ShardCounts } from "../../base/policy.ts";
-import { pendingShards } from "../directory/plan.ts";
+import { pendingShards } from "../directory/start-transfers.ts";
 import {
   type DirectoryShard,
   type DirectoryState,

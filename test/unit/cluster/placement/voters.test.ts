@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import type { JoiningNode } from "../../../../ts/cluster/placement/commands.ts";
-import { spreadingRound } from "../../../../ts/cluster/placement/leader-spreading.ts";
 import { isOnProbation } from "../../../../ts/cluster/placement/safety.ts";
+import { spreadingRound } from "../../../../ts/cluster/planner/spread-leaders.ts";
 import { Fleet } from "./harness.ts";
 
 type Traits = Partial<JoiningNode>;

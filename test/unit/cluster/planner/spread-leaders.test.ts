@@ -1,7 +1,7 @@
 /** Leader spreading evens out each keyspace's leaders in few moves. */
 import { expect, test } from "vitest";
-import { spreadingRound } from "../../../../ts/cluster/placement/leader-spreading.ts";
-import { Fleet } from "./harness.ts";
+import { spreadingRound } from "../../../../ts/cluster/planner/spread-leaders.ts";
+import { Fleet } from "../placement/harness.ts";
 
 function fleetWith(nodes: number, shards: number): Fleet {
   const fleet = Fleet.of(...Array.from({ length: nodes }, (_, at) => at + 1));

@@ -5,12 +5,12 @@
  * Leadership moves only to a node that leads at least two fewer shards, or away from a node without
  * the module, so the process converges. An operator's choice is never overridden.
  *
- * Keyspaces with the automatic policy are placed by load instead (`cluster/planner/`).
+ * Keyspaces with the automatic policy are placed by load instead.
  */
-import type { PreferLeader } from "./commands.ts";
-import type { FleetGroup } from "./group.ts";
-import { isOnProbation } from "./safety.ts";
-import { canLead, eligibleNodes, type FleetState, isReachable } from "./state.ts";
+import type { PreferLeader } from "../placement/commands.ts";
+import type { FleetGroup } from "../placement/group.ts";
+import { isOnProbation } from "../placement/safety.ts";
+import { canLead, eligibleNodes, type FleetState, isReachable } from "../placement/state.ts";
 
 /** Plans the next leader moves. Assumes that replicas are already balanced. */
 export function spreadingRound(
