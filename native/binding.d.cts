@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (119ede2661c800b3) by `npm run build`. Private.
+// Generated from crates/addon/src (6811e3136f284f07) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -206,6 +206,8 @@ export declare class NativeEngine {
   silentNodes(): Array<number>
   /** Durably marks nodes as permanently lost. They are never accepted or dialled again. */
   markNodesLost(nodes: Array<number>): Promise<void>
+  /** Refuses these members until they run 0.5.0 or later. Replaces the previous list. */
+  refuseOutdated(nodes: Array<number>): void
   /**
    * Simulates a partition until the next call: closes and blocks outgoing streams to `to` and
    * incoming streams from `from`. The engine must be listening.

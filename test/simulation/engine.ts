@@ -341,6 +341,8 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
     return [];
   }
 
+  refuseOutdated(): void {}
+
   async markNodesLost(): Promise<void> {}
 
   async forgetRemoved(): Promise<void> {}

@@ -169,7 +169,7 @@ pub enum CallError {
     /// The deadline passed. The peer may have received the request.
     #[error("the request timed out")]
     TimedOut,
-    /// The peer runs an older version without this request type. The request was not executed.
+    /// The peer does not know this request type. The request was not executed.
     #[error("the peer does not support this request type")]
     Unsupported,
     /// The peer executed the node call, which returned an error.

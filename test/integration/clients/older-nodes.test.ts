@@ -108,3 +108,8 @@ it("a client refuses a member from before 0.4.0 with advice", async () => {
   await core.fleetCommand({ type: "joinNode", node, now: Date.now() });
   await expect(newClient(seeds)).rejects.toMatchObject(ADVICE);
 });
+
+it("a new node from before 0.4.0 is refused with advice", async () => {
+  const { seeds } = await startMembers(1);
+  await expect(joinAsOlder(seeds[0]!, 2)).rejects.toMatchObject(ADVICE);
+});

@@ -17,7 +17,12 @@ import {
   validateJoinRequest,
 } from "../placement/admission.ts";
 import type { JoiningNode } from "../placement/commands.ts";
-import { BASE_LEVEL_FLAGS, FEATURE_LEVEL } from "../placement/feature-level.ts";
+import {
+  BASE_LEVEL_FLAGS,
+  FEATURE_LEVEL,
+  isOutdated,
+  outdatedError,
+} from "../placement/feature-level.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../placement/state.ts";
 import { AddressBook, type Addresses } from "./address-book.ts";
 import { rejoinTimeoutError } from "./announce-modules.ts";
@@ -34,6 +39,7 @@ import {
   seedRpcTimeout,
 } from "./joining.ts";
 import { Departure } from "./leaving.ts";
+import { OutdatedMembers } from "./outdated-members.ts";
 import { peerPortWarnings, peerTlsConfig, watchCertificate } from "./peer-security.ts";
 
 /** Delay before restarting a group that stopped on an error. */
@@ -88,6 +94,7 @@ export class ClusterMember {
   readonly addresses: AddressBook;
   readonly discovery: PeerDiscovery;
   readonly invitations: Invitations;
+  private readonly outdated: OutdatedMembers;
   /**
    * Set while a newly admitted node replays the fleet's log, whose old entries name departed nodes.
    */
@@ -104,6 +111,7 @@ export class ClusterMember {
     this.context = context;
     this.calls = core.calls;
     this.addresses = new AddressBook(core, () => this.joined);
+    this.outdated = new OutdatedMembers(core);
     this.discovery = new PeerDiscovery(core, {
       addresses: this.addresses,
       address: () => this.address,
@@ -303,6 +311,7 @@ export class ClusterMember {
     if (!this.isNewcomer) this.addresses.fleetApplied();
     this.discovery.callSeedsThatLeft();
     this.invitations.update();
+    if (this.joined) this.outdated.update();
   }
 
   /** Makes the engine reject all messages from nodes that were declared lost. */
@@ -337,7 +346,9 @@ export class ClusterMember {
     this.refusal = undefined;
     this.staysOut = false;
     await joinCluster(this.ports());
+    await this.outdated.check();
     this.joined = true;
+    this.outdated.update();
     this.joinedAt ??= performance.now();
     this.isNewcomer = false;
     this.addresses.scheduleCleanup();
@@ -490,6 +501,7 @@ export class ClusterMember {
     const problem = validateJoinRequest(description, caller);
     if (problem !== null) throw refused(`${core.nameOf(caller.node)} cannot join: ${problem}`);
     const node = sanitizeJoiningNode(description as JoiningNode);
+    if (isOutdated(node)) throw outdatedError(node.name);
     if (!this.joined || core.fleet.clusterId === null) {
       throw new RaftKVError("NO_LEADER", "this node is not in its cluster yet", {
         outcome: "not applied",

@@ -61,7 +61,7 @@ impl DirectoryLock {
         })
     }
 
-    /// Raises the directory format, locking out older releases.
+    /// Raises the directory format, locking out the releases that cannot read it.
     pub(crate) fn raise_format(&self, format: u32) -> Result<(), JournalError> {
         directory_format::raise(&self.directory, format)
     }
@@ -145,7 +145,7 @@ fn open_store(directory: &Path, size: StagingSize) -> Result<DirectoryStore, Jou
     let mark = directory.join("acknowledged");
     let staging = directory.join("front");
     if format > Some(WITHOUT_STAGING) {
-        // First, because recovery may already write what an older release cannot read.
+        // First, because recovery may already write what releases before 0.4.0 cannot read.
         directory_format::raise(directory, BASE_FORMAT)?;
         let log_store = SledStore::open(directory, MarkFile::open(&mark)?)?;
         return StagedStore::open(log_store, DiskFile::open(&staging)?, size);

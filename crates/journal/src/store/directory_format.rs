@@ -15,12 +15,15 @@ const DIRECTORY_FORMAT_VERSION: u32 = 10;
 /// Has no staging file.
 pub(super) const WITHOUT_STAGING: u32 = 1;
 
-/// The format that a directory gets when it is opened.
-pub(super) const BASE_FORMAT: u32 = 7;
+/// The format that a directory gets when it is opened: that of 0.4.0.
+pub(super) const BASE_FORMAT: u32 = 9;
+
+/// The feature level of [`BASE_FORMAT`]. Each further level has the next format.
+const BASE_LEVEL: u32 = 3;
 
 /// The format that keeps out releases below a feature level, if this release has that level.
 pub(crate) fn format_of_level(level: u32) -> Option<u32> {
-    let format = BASE_FORMAT.checked_add(level.checked_sub(1)?)?;
+    let format = BASE_FORMAT.checked_add(level.checked_sub(BASE_LEVEL)?)?;
     (format <= DIRECTORY_FORMAT_VERSION).then_some(format)
 }
 
@@ -56,7 +59,7 @@ pub(super) fn write(directory: &Path, format: u32) -> Result<(), JournalError> {
     sync_directory(directory)
 }
 
-/// Raises the format to at least `format`, locking out older releases.
+/// Raises the format to at least `format`, locking out the releases that cannot read it.
 pub(super) fn raise(directory: &Path, format: u32) -> Result<(), JournalError> {
     if read(directory)? >= Some(format) {
         return Ok(());

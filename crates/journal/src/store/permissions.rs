@@ -57,7 +57,7 @@ pub(crate) fn file_options() -> OpenOptions {
     OpenOptions::new()
 }
 
-/// Tightens permissions left open by an older release or a copy.
+/// Tightens permissions left open by a copy, or by a release before 0.3.0.
 pub(crate) fn restrict_directory(directory: &Path) {
     for name in DATA_ENTRIES {
         let path = directory.join(name);

@@ -4,8 +4,8 @@
 //! mark above that stamp. A new session takes the mark as its floor, and refuses lower stamps.
 //! Safety does not depend on clocks: a wrong stamp can only cause a refusal.
 //!
-//! The fence is off until an entry has a stamps section, because older releases must compute the
-//! same state until then.
+//! The fence is off until an entry has a stamps section, because logs from before 0.3.0 may
+//! have none, and must replay to the same state.
 
 use std::sync::Arc;
 

@@ -233,7 +233,7 @@ impl EvictedLeaf {
         let present = (!change.is_removed).then_some(record);
         let is_tick_known = self.update_due_times(old.as_ref(), present);
         if let Some(old) = &old {
-            // An index from an earlier release may understate the weight of chunked values.
+            // An index from before 0.3.0 may understate the weight of chunked values.
             let mut deleted = old.total().on_disk();
             deleted.weight = deleted.weight.min(self.total.weight);
             self.total -= deleted;

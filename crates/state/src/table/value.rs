@@ -29,8 +29,8 @@ type Group = Vec<(u64, SmallBytes)>;
 /// Memory overhead of a chunk.
 const CHUNK_OVERHEAD_BYTES: usize = 48;
 
-/// Minimum weight of a chunk. Earlier releases count every chunk as this much, and subtract it from
-/// the weights in a snapshot index.
+/// Minimum weight of a chunk. Snapshot indexes from before 0.3.0 may count every chunk as this
+/// much.
 const CHUNK_WEIGHT_MIN: usize = 96;
 
 impl Value {

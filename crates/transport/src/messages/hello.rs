@@ -8,12 +8,11 @@ use crate::limits::{ADDRESS_BYTES_MAX, CLUSTER_NAME_BYTES_MAX, PROTOCOL_MAX, PRO
 use crate::names::{NodeName, is_same_cluster_name};
 use crate::options::Identity;
 
-/// What to do about a peer below [`PROTOCOL_MIN`].
-const UPGRADE_ADVICE: &str = "The older node predates raft-kv 0.2.0 with directory format 7 (the \
-    0.2.0 that exports `connect`). Either upgrade every node to that release first, or stop all \
-    nodes and start them with the new one. See docs/operations/upgrades.md";
+/// What to do about a peer from before 0.4.0.
+const UPGRADE_ADVICE: &str = "Rolling upgrades work only from raft-kv 0.4.0: stop all nodes, \
+    then start them with the new release. See docs/operations/upgrades.md";
 
-/// How the frozen releases of protocol 1 end their refusal, which has no advice.
+/// How 0.1.0 and 0.2.0 (format 5) end their refusal, which has no advice.
 const PROTOCOL_1_REFUSAL_END: &str = " 1 to 1";
 
 /// A peer's identity, as stated in its hello.
@@ -160,6 +159,13 @@ fn no_common_protocol(hello: &wire::Hello, them: &str, us: &str) -> Refusal {
     if hello.protocol_max < PROTOCOL_MIN {
         text = format!("{text}. {UPGRADE_ADVICE}");
     }
+    Refusal::ours(RefusalReason::NoCommonVersion, text)
+}
+
+/// Refuses a member that the cluster lists with a release before 0.4.0.
+pub(crate) fn outdated_member(peer: &PeerIdentity) -> Refusal {
+    let (name, address) = (NodeName(peer.node), &peer.address);
+    let text = format!("{name} at {address} has not been upgraded. {UPGRADE_ADVICE}");
     Refusal::ours(RefusalReason::NoCommonVersion, text)
 }
 

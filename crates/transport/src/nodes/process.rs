@@ -17,6 +17,7 @@ pub(crate) struct Process {
     pub incarnation: u64,
     instance: u64,
     pub address: Arc<str>,
+    pub protocol_max: u32,
 }
 
 impl Process {
@@ -25,6 +26,7 @@ impl Process {
             incarnation: hello.incarnation,
             instance: hello.instance,
             address: hello.address.as_str().into(),
+            protocol_max: hello.protocol_max,
         }
     }
 

@@ -123,7 +123,7 @@ fn both_sides_explain_how_to_upgrade_a_peer_of_protocol_1() {
     let passed_on = crate::messages::refusal_from_wire(crate::messages::refusal_to_wire(&ours));
     for refusal in [ours, theirs, passed_on] {
         assert_eq!(refusal.reason, RefusalReason::NoCommonVersion);
-        assert_eq!(refusal.text.matches("or stop all nodes").count(), 1);
+        assert_eq!(refusal.text.matches("stop all nodes").count(), 1);
     }
 }
 

@@ -14,7 +14,7 @@ use tonic::{Request, Status, Streaming};
 use super::hello::local_identity;
 use super::support::{TEST_TIMEOUT, node};
 use crate::error::{CallError, RefusalReason};
-use crate::limits::{DECODE_BYTES_MAX, PROTOCOL_MAX};
+use crate::limits::{DECODE_BYTES_MAX, PROTOCOL_MAX, PROTOCOL_MIN};
 use crate::messages::link::{Link, LinkClient, LinkServer};
 use crate::messages::wire;
 use crate::messages::wire::item::Kind;
@@ -82,6 +82,28 @@ async fn a_client_without_a_common_version_is_refused() {
     let answers = exchange(&transport, vec![newer], |_| false).await;
     assert_eq!(refusal(&answers), Some(RefusalReason::NoCommonVersion));
     handler.until_refused(RefusalReason::NoCommonVersion).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_outdated_member_is_disconnected_and_refused_until_it_is_upgraded() {
+    let (transport, _) = node();
+    let old = || vec![hello(|hello| hello.protocol_max = PROTOCOL_MIN)];
+    // The stream ends only because the member is declared outdated while it is open.
+    let declare = |_: &[wire::Frame]| {
+        transport.refuse_outdated(&[2]);
+        false
+    };
+    assert!(
+        exchange(&transport, old(), declare).await[0]
+            .hello
+            .is_some()
+    );
+    let answers = exchange(&transport, old(), |_| false).await;
+    assert_eq!(refusal(&answers), Some(RefusalReason::NoCommonVersion));
+
+    let upgraded = vec![hello(|hello| hello.incarnation += 1)];
+    let answers = exchange(&transport, upgraded, |_| true).await;
+    assert!(answers[0].hello.is_some() && refusal(&answers).is_none());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

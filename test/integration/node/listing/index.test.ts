@@ -189,7 +189,7 @@ it("a member raises its directory's format when a feature level is enabled", asy
   const dataDir = scratchDirectory();
   const format = () => readFileSync(join(dataDir, "format"), "utf8");
   const node = await openNode({ ...QUICK, dataDir });
-  expect(format()).toBe("7\n");
+  expect(format()).toBe("9\n");
   await coreOf(node).features.require(4);
   await eventually("format 10", () => format() === "10\n");
 });
