@@ -3,7 +3,7 @@
  * the same cached content until any of them revalidates it. Part of `npm run test:long`.
  */
 import { once } from "node:events";
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -13,6 +13,9 @@ import { ROOT, run, ScriptError, script } from "./steps.mjs";
 /** Each path renders a new unique token on a cache miss. */
 const PATHS = ["/pages/lamps", "/component", "/data"];
 const MADE = /made [0-9a-f-]{36}/;
+/** These are prerendered from a file that is deleted after the build. */
+const PRERENDERED = ["/notes", "/notes.txt", "/manual"];
+const BUILT = `made ${crypto.randomUUID()}`;
 /** The time allowed for convergence. Requests bypass the cache while there is no leader. */
 const SETTLING_S_MAX = 60;
 
@@ -66,6 +69,9 @@ async function agreed(urls, path) {
  * @param {readonly string[]} urls
  */
 async function check(when, urls) {
+  for (const url of urls.flatMap((origin) => PRERENDERED.map((path) => origin + path))) {
+    if ((await madeAt(url)) !== BUILT) throw new ScriptError(`${when}: ${url} is not the build's`);
+  }
   const before = await Promise.all(PATHS.map((path) => agreed(urls, path)));
   await fetch(`${urls[0]}/revalidate`, { method: "POST" });
   // Next.js responds before it has notified its cache handlers.
@@ -83,7 +89,9 @@ async function check(when, urls) {
 /** @param {string} project */
 async function tryCaches(project) {
   writeSettings(project);
+  writeFileSync(join(project, "notes.txt"), BUILT);
   await run(process.execPath, [NEXT, "build"], { cwd: project, env: NEXT_ENV, quiet: true });
+  rmSync(join(project, "notes.txt"));
   const addresses = await freeAddresses();
   /** @type {Map<string, Awaited<ReturnType<typeof startNext>>>} */
   const servers = new Map();

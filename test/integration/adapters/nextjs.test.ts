@@ -1,6 +1,6 @@
 /** The Next.js `cacheHandler` contract, on several nodes. */
-import { mkdirSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { mkdirSync, utimesSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import {
   type PageCache,
@@ -163,5 +163,105 @@ it("drops an outdated page when a request repeats its lookup during rendering", 
   await b.revalidateTag("lamps");
   await a.get("/lamps", PAGE);
   for (const html of ["new", "old"]) await a.set("/lamps", page(html, "lamps"), {});
+  expect(await b.get("/lamps", PAGE)).toBeNull();
+});
+
+const NOTES = "/route-cache/APP_PAGE/46bd/$/notes";
+
+/** Writes a build as Next.js 16.5 does, and returns a factory of handlers for each process. */
+function deploy(id: string): (() => PageCache)[] {
+  const serverDistDir = join(scratchDirectory(), "server");
+  const headers = { "x-next-cache-tags": "notes" };
+  const routeCache = { key: NOTES, isFallback: false };
+  const files = {
+    "../BUILD_ID": id,
+    "app/notes.html": id,
+    "app/notes.rsc": "rsc",
+    "app/notes.segments/_tree.segment.rsc": "tree",
+    "app/notes.meta": JSON.stringify({ headers, routeCache, segmentPaths: ["/_tree"] }),
+    "app/feed.body": "feed",
+    "app/feed.meta": '{"status":200}',
+    "pages/old.html": "old",
+    "pages/old.json": '{"pageProps":{}}',
+  };
+  for (const [name, text] of Object.entries(files)) {
+    const path = join(serverDistDir, name);
+    mkdirSync(dirname(path), { recursive: true });
+    writeFileSync(path, text);
+    utimesSync(path, new Date(cluster.now), new Date(cluster.now));
+  }
+  cluster.advanceTime(60_000);
+  return cluster.nodes.map(({ kv }) => {
+    const Cache = pageCache("pages", { kv });
+    return () => new Cache({ serverDistDir });
+  });
+}
+
+/** Polls, because a slow reply on a busy machine counts as an outage. */
+function expectNotes(request: (() => PageCache) | undefined, expected: object | null) {
+  const polled = expect.poll(() => request!().get(NOTES, PAGE), { timeout: 20_000 });
+  return expected === null ? polled.toBeNull() : polled.toMatchObject(expected);
+}
+
+it("serves what the build has prerendered, to its own route only", async () => {
+  const cache = deploy("built")[0]!();
+  expect((await cache.get(NOTES, PAGE))?.value).toMatchObject({
+    kind: "APP_PAGE",
+    html: "built",
+    rscData: Buffer.from("rsc"),
+    segmentData: new Map([["/_tree", Buffer.from("tree")]]),
+  });
+  const feed = await cache.get("/feed", { kind: "APP_ROUTE" });
+  expect(feed?.value).toEqual({ kind: "APP_ROUTE", body: Buffer.from("feed"), status: 200 });
+  const old = await cache.get("/old", { kind: "PAGES" });
+  expect(old?.value).toEqual({ kind: "PAGES", html: "old", pageData: { pageProps: {} } });
+  expect(await cache.get(NOTES, { ...PAGE, isFallback: true })).toBeNull();
+  for (const key of [NOTES.replace("46bd", "other"), "/../pages/old", "/\0", "/".padEnd(900, "a")])
+    expect(await cache.get(key, PAGE)).toBeNull();
+});
+
+it("applies only later revalidations to a prerendered page", async () => {
+  const [a, b] = deploy("first");
+  await a!().revalidateTag("notes", { expire: 3_600 });
+  await expectNotes(b, { value: { html: "first" }, cacheControl: { revalidate: 1 } });
+  await a!().revalidateTag("notes");
+  await expectNotes(b, null);
+  cluster.advanceTime(60_000);
+  const [next] = deploy("second");
+  await next!().revalidateTag("other");
+  await expectNotes(next, { value: { html: "second" }, cacheControl: undefined });
+});
+
+it("never returns to a prerendered page that was regenerated", async () => {
+  const [a, b, c] = deploy("built");
+  await a!().set(NOTES, page("regenerated"), {});
+  await expectNotes(b, { value: { html: "regenerated" } });
+  cluster.advanceTime(30 * DAY_MS);
+  await expectNotes(c, null);
+});
+
+it("serves a prerendered page in an outage, unless it is known to be outdated", async () => {
+  const [a, b] = deploy("built");
+  await a!().revalidateTag("notes");
+  await expectNotes(a, null);
+  await expectNotes(b, null);
+  cluster.advanceTime(60_000);
+  const [next] = deploy("next");
+  await next!().revalidateTag("other");
+  await cluster.kill(cluster.nodes[0]!);
+  expect(await a!().get(NOTES, PAGE)).toBeNull();
+  expect(await next!().get(NOTES, PAGE)).toMatchObject({ value: { html: "next" } });
+});
+
+it("keeps entries as stale after a revalidation with a profile, until it expires them", async () => {
+  const [a, b] = requests.map((request) => request()) as [PageCache, PageCache];
+  await a.set("/lamps", page("1", "lamps"), { cacheControl: { revalidate: false } });
+  await a.set("key", { kind: "FETCH" }, { fetchCache: true, tags: ["lamps"] });
+  await a.revalidateTag("lamps", { expire: 3_600 });
+  const { lastModified, cacheControl } = await waitForEntry(b, "/lamps");
+  expect(lastModified + Number(cacheControl?.revalidate) * 1000).toBeLessThan(Date.now());
+  expect(cacheControl).toEqual({ revalidate: 1 });
+  expect((await waitForEntry(b, "key", { kind: "FETCH" })).lastModified).toBeLessThan(0);
+  cluster.advanceTime(3_600_000);
   expect(await b.get("/lamps", PAGE)).toBeNull();
 });

@@ -109,3 +109,14 @@ it.each([
   expect(notes.touched.size).toBe(written.length);
   expect([...notes.touched.keys()]).toEqual(written);
 });
+
+it("takes a mark of 0.4.0, which has no time, as later than any build", () => {
+  const tags = new Map([["old", { gone: 5, stale: 5, goesAt: Number.POSITIVE_INFINITY }]]);
+  const stored = { type: "marks", last: 5, floor: 0, tags } as const;
+  const context = { now: START, random: () => 0 };
+  const statusOf = (tag: string) => nextCacheModule.query(stored, 1, MARKS, [tag], context)[0];
+  expect(statusOf("old")).toMatchObject({ goneTime: Number.POSITIVE_INFINITY });
+  expect(statusOf("other")).toMatchObject({ goneTime: 0, staleTime: 0 });
+  nextCacheModule.command(stored, 1, MARKS, { type: "mark", tags: ["old"] }, context);
+  expect(statusOf("old")).toMatchObject({ goneTime: START, staleTime: START });
+});

@@ -10,6 +10,7 @@ import {
   type NextCacheKey,
   nextCacheModule,
   type TagStatus,
+  timeOf,
 } from "./module.ts";
 
 type NextCacheKeyspace = Keyspace<
@@ -28,7 +29,12 @@ export interface NextCacheLookup {
   readonly isStale?: boolean;
   /** The version to pass to `set` for content computed after this lookup. */
   readonly version: number;
+  /** Whether the miss is due to an outage. */
+  readonly isUnreachable?: boolean;
 }
+
+/** Whether a prerendered page may be served: as it is, until it is regenerated, or not at all. */
+export type Freshness = "fresh" | "stale" | "expired";
 
 /** An entry to store. */
 export interface NewEntry {
@@ -38,6 +44,8 @@ export interface NewEntry {
   readonly version: number | undefined;
   /** The TTL in seconds. */
   readonly expire: number | undefined;
+  /** Whether it replaces a prerendered page, which must not return once this entry is gone. */
+  readonly replacesPrerendered?: boolean;
 }
 
 /** The maximum TTL, which also clears out the entries of earlier builds. */
@@ -54,7 +62,7 @@ const WAIT_MS = 500;
  */
 const REOPEN_CODES: ReadonlySet<string> = new Set(["MODULE_NOT_BOUND", "NO_SUCH_KEYSPACE"]);
 /** Version 0: when marks are unreadable, any of them may postdate the computation. */
-const MISS: NextCacheLookup = { version: 0 };
+const MISS: NextCacheLookup = { version: 0, isUnreachable: true };
 const UNMARKED: TagStatus = { type: "standing", last: 0, gone: 0, stale: 0 };
 
 /**
@@ -88,13 +96,37 @@ export class NextCache {
     }
   }
 
+  /** Checks a page that was prerendered at a time. `undefined` if the cache is unreachable. */
+  async freshness(
+    key: string,
+    tags: readonly string[],
+    builtAt: number,
+  ): Promise<Freshness | undefined> {
+    const { keyspace } = this;
+    if (keyspace === undefined) return undefined;
+    try {
+      const [replaced, { gone, goneTime, stale, staleTime }] = await Promise.all([
+        isReplaced(keyspace, key),
+        readTagStatus(keyspace, tags),
+      ]);
+      if (replaced || timeOf(gone, goneTime) > builtAt) return "expired";
+      return timeOf(stale, staleTime) > builtAt ? "stale" : "fresh";
+    } catch (error) {
+      this.rethrowIfPermanent(error);
+      return undefined;
+    }
+  }
+
   /** Stores an entry. Does nothing if the cache is unreachable. */
-  async set(key: string, { content, tags, version, expire }: NewEntry): Promise<void> {
+  async set(key: string, given: NewEntry): Promise<void> {
     if (isBuilding()) return;
+    const { content, tags, version, expire, replacesPrerendered = false } = given;
     const lifetime = Math.min((expire ?? Number.POSITIVE_INFINITY) * 1000, LIFETIME_MS_MAX);
     try {
       await this.write(async (keyspace) => {
         const known = version ?? (await readTagStatus(keyspace, [])).last;
+        if (replacesPrerendered && !(await isReplaced(keyspace, key)))
+          await keyspace.command(MARKS, { type: "mark", tags: [replacedTag(key)] });
         const entry: NextCacheEntry = { type: "entry", content, tags, version: known };
         await keyspace.command(storageKey(key), { type: "set", entry, lifetime });
       });
@@ -209,11 +241,20 @@ async function readTagStatus(
   return found?.type === "standing" ? found : UNMARKED;
 }
 
+/** Marks outlive entries, so a tag of its own records that a prerendered page was replaced. */
+function replacedTag(key: string): string {
+  return `raft-kv replaced ${storageKey(key)}`;
+}
+
+async function isReplaced(keyspace: NextCacheKeyspace, key: string): Promise<boolean> {
+  return (await readTagStatus(keyspace, [replacedTag(key)])).stale > 0;
+}
+
 function storageKey(key: string): string {
   return key.length > KEY_LENGTH_MAX ? createHash("sha256").update(key).digest("hex") : key;
 }
 
 /** `next build` renders pages in processes that have no node. */
-function isBuilding(): boolean {
+export function isBuilding(): boolean {
   return process.env.NEXT_PHASE === "phase-production-build";
 }

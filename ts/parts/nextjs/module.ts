@@ -25,6 +25,9 @@ interface Mark {
   readonly stale: number;
   /** When the stale versions expire. */
   readonly goesAt: number;
+  /** When the revalidations numbered `gone` and `stale` happened. 0.4.0 does not record them. */
+  readonly goneTime?: number | undefined;
+  readonly staleTime?: number | undefined;
 }
 
 interface Marks {
@@ -33,6 +36,8 @@ interface Marks {
   last: number;
   /** Replaces evicted marks: lower versions are expired regardless of their tags. */
   floor: number;
+  /** When the revalidation numbered `floor` happened. 0.4.0 does not record it. */
+  floorTime?: number;
   readonly tags: Map<string, Mark>;
 }
 
@@ -48,6 +53,12 @@ export interface TagStatus {
   readonly last: number;
   readonly gone: number;
   readonly stale: number;
+  /**
+   * Content computed before these times is expired or stale. They serve prerendered pages, which
+   * have no version. A leader of 0.4.0 omits them.
+   */
+  readonly goneTime?: number;
+  readonly staleTime?: number;
 }
 
 /** About 5 MiB of marks. Beyond that, the oldest is evicted and the floor raised. */
@@ -89,9 +100,17 @@ export const nextCacheModule: ValuePerKey<
     const marks = names.map((name) => markOf(stored, name, context));
     const gone = Math.max(stored.floor, ...marks.map((mark) => mark.gone));
     const stale = Math.max(0, ...marks.map((mark) => mark.stale));
-    return [{ type: "standing", last: stored.last, gone, stale }, 1];
+    const floorTime = timeOf(stored.floor, stored.floorTime);
+    const goneTime = Math.max(floorTime, ...marks.map((it) => timeOf(it.gone, it.goneTime)));
+    const staleTime = Math.max(0, ...marks.map((it) => timeOf(it.stale, it.staleTime)));
+    return [{ type: "standing", last: stored.last, gone, stale, goneTime, staleTime }, 1];
   },
 };
+
+/** When a revalidation happened, or 0 for none. One that 0.4.0 made may postdate anything. */
+export function timeOf(version: number, time: number | undefined): number {
+  return version === 0 ? 0 : (time ?? Number.POSITIVE_INFINITY);
+}
 
 /**
  * Starts numbering at the current time, above any version that a computation in progress got from a
@@ -105,7 +124,11 @@ function newMarks(now: number): Marks {
 function markOf({ tags }: Marks, name: string, clock: Pick<CommandContext, "now">): Mark {
   const mark = tags.get(name) ?? NO_MARK;
   const isGone = Number.isFinite(mark.goesAt) && mark.goesAt <= clock.now;
-  return isGone ? { ...NO_MARK, gone: mark.stale, stale: mark.stale } : mark;
+  return isGone ? expiredMark(mark.stale, mark.staleTime) : mark;
+}
+
+function expiredMark(version: number, time: number | undefined): Mark {
+  return { ...NO_MARK, gone: version, stale: version, goneTime: time, staleTime: time };
 }
 
 function addMark(
@@ -117,16 +140,19 @@ function addMark(
   const { tags } = marks;
   const last = ++marks.last;
   for (const name of names) {
-    const { gone, goesAt } = markOf(marks, name, { now });
-    const later = { gone, stale: last, goesAt: Math.min(goesAt, now + (after ?? 0)) };
+    const mark = markOf(marks, name, { now });
+    const goesAt = Math.min(mark.goesAt, now + (after ?? 0));
+    const later = { ...mark, stale: last, staleTime: now, goesAt };
     // Reinsert to keep the map in revalidation order.
     tags.delete(name);
-    tags.set(name, after === undefined ? { ...NO_MARK, gone: last, stale: last } : later);
+    tags.set(name, after === undefined ? expiredMark(last, now) : later);
   }
   // Iterate over keys only: every object that a command reads is rewritten.
   for (const name of tags.keys()) {
     if (tags.size <= TAGS_MAX) break;
-    marks.floor = Math.max(marks.floor, markOf(marks, name, { now }).stale);
+    const { stale, staleTime = now } = markOf(marks, name, { now });
+    marks.floor = Math.max(marks.floor, stale);
+    marks.floorTime = Math.max(marks.floorTime ?? 0, staleTime);
     tags.delete(name);
   }
 }

@@ -1,0 +1,5 @@
+import { readFileSync } from "node:fs";
+
+export default function Page() {
+  return <p>{readFileSync("notes.txt", "utf8")}</p>;
+}
