@@ -7,7 +7,7 @@ import {
   invalidOption,
   isPlainObject,
   rejectOnThrow,
-  TIME_MS_MAX,
+  TIMESTAMP_MS_MIN,
 } from "../base/validation.ts";
 import { RaftKVError } from "../index.ts";
 import { type LocalReadsOptions, openSessions, type Sessions } from "../parts/index.ts";
@@ -277,7 +277,9 @@ export class SessionStore extends Store {
     const left = expires ? timeOf(expires) - Date.now() : Number.NaN;
     if (Number.isNaN(left)) return { left: this.ttl, lifetime: this.ttl };
     const lifetime = Math.max(1, ageOf(originalMaxAge) ?? left);
-    return { left: Math.min(left, TIME_MS_MAX), lifetime: Math.min(lifetime, TIME_MS_MAX) };
+    // A cookie may expire on any date, so a lifetime of decades is not a mistaken timestamp.
+    const max = TIMESTAMP_MS_MIN - 1;
+    return { left: Math.min(left, max), lifetime: Math.min(lifetime, max) };
   }
 }
 

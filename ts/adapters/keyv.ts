@@ -53,7 +53,7 @@ export class KeyvStore extends EventEmitter {
    */
   async set(key: string, value: unknown, ttl?: number): Promise<boolean> {
     if (ttl === undefined) return this.values.set(key, value, undefined);
-    // Clamp rather than throw: keyv only emits errors as events, and the old value would remain.
+    // Clamp a time that is out of range: keyv only emits errors as events, and the old value would remain.
     const time = typeof ttl === "number" ? Math.max(0, Math.min(ttl, TIME_MS_MAX)) : ttl;
     return this.values.set(key, value, checkDuration("ttl", time, 0));
   }

@@ -2,7 +2,12 @@
 import { RateLimiterRes, type RateLimiterStoreAbstract } from "rate-limiter-flexible";
 // @ts-expect-error The package declares this class as one of its exports, but has it only here.
 import StoreAbstract from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
-import { invalidOption, isPlainObject, optionError } from "../base/validation.ts";
+import {
+  checkNotTimestamp,
+  invalidOption,
+  isPlainObject,
+  optionError,
+} from "../base/validation.ts";
 import { openPart, type PartOptions } from "../parts/index.ts";
 import {
   type Consumed,
@@ -103,6 +108,7 @@ export class RateLimiterRaftKV extends Abstract {
   ): Promise<Consumed | null> {
     if (!Number.isFinite(points))
       throw invalidOption("The number of points", points, "a finite number");
+    checkNotTimestamp("duration", duration / 1000, "seconds");
     const change = { points, duration: Math.min(duration, DURATION_MS_MAX), replaces };
     return this.keyspace.command(key, change);
   }

@@ -7,6 +7,12 @@ import { nearestName } from "./suggestions.ts";
 
 /** About 300 years. A longer duration is assumed to be a mistake. */
 export const TIME_MS_MAX = 1e13;
+/**
+ * As timestamps these are the years 2001 and 2065, and as durations 31 and 95 years. A century,
+ * which programs use for "forever", lies beyond them.
+ */
+export const TIMESTAMP_MS_MIN = 1e12;
+const TIMESTAMP_MS_END = 3e12;
 /** One day, well within the range of a timer. */
 export const LEASE_MS_MAX = 86_400_000;
 const SHOWN_LENGTH_MAX = 80;
@@ -117,8 +123,31 @@ export function checkOptions(
   });
 }
 
+/**
+ * Rejects a point in time that was passed as a TTL or delay, and would last for decades.
+ *
+ * @throws `INVALID_OPTION`
+ */
+export function checkNotTimestamp(
+  name: string,
+  time: unknown,
+  unit: "milliseconds" | "seconds" = "milliseconds",
+): void {
+  if (typeof time !== "number") return;
+  if (!isTimestamp(time) && !(unit === "seconds" && isTimestamp(time * 1000))) return;
+  const example = unit === "seconds" ? "(time - Date.now()) / 1000" : "time - Date.now()";
+  throw optionError(
+    `The ${name} is ${time}, which looks like a timestamp. Pass the ${unit} from now: ${example}.`,
+  );
+}
+
+function isTimestamp(time: number): boolean {
+  return time >= TIMESTAMP_MS_MIN && time < TIMESTAMP_MS_END;
+}
+
 /** Validates a duration and rounds it up to whole milliseconds. @throws `INVALID_OPTION` */
 export function checkDuration(name: string, time: unknown, min = 1): number {
+  checkNotTimestamp(name, time);
   if (typeof time === "number" && time >= min && time <= TIME_MS_MAX) return Math.ceil(time);
   throw invalidOption(
     `The ${name}`,
@@ -142,6 +171,7 @@ export function checkString(name: string, text: unknown): string {
 
 /** Validates a duration in seconds and returns milliseconds. @throws `INVALID_OPTION` */
 export function checkSeconds(name: string, time: unknown): number {
+  checkNotTimestamp(name, time, "seconds");
   if (typeof time === "number" && time > 0 && time * 1000 <= TIME_MS_MAX) {
     return Math.ceil(time * 1000);
   }

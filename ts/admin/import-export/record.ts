@@ -3,6 +3,7 @@
 import type { RaftKVError } from "../../base/errors.ts";
 import { toPrintableJson } from "../../base/escape.ts";
 import { nearestName } from "../../base/suggestions.ts";
+import { checkNotTimestamp } from "../../base/validation.ts";
 import { type Alarms, parseAlarms } from "../../shard/module/alarms.ts";
 import { isAmount } from "../../shard/module/command.ts";
 import { validateTimestamp } from "../../shard/module/expiry.ts";
@@ -43,7 +44,7 @@ function formatTime(time: number): string {
   return new Date(time).toISOString();
 }
 
-/** Parses a line. A `ttl` counts from `now`. @throws `INVALID_ARGUMENT`, `DATA_CORRUPTED` */
+/** Parses a line. A `ttl` counts from `now`. @throws `INVALID_ARGUMENT`, `INVALID_OPTION`, `DATA_CORRUPTED` */
 export function parseRecord(line: string, now: number): DataRecord {
   const fields = parseFields(line);
   // Most lines have no tags, and are complete as JSON.parse returns them.
@@ -106,6 +107,7 @@ function isObject(json: unknown): json is Fields {
 function parseExpiry({ expiresAt = null, ttl = null }: Fields, now: number): number {
   if (ttl === null) return expiresAt === null ? 0 : parseTimeField("expiresAt", expiresAt);
   if (expiresAt !== null) throw invalidInput("give either expiresAt or ttl, not both");
+  checkNotTimestamp("field ttl", ttl);
   if (typeof ttl === "number" && ttl > 0) return now + Math.ceil(ttl);
   throw invalidInput(
     "ttl must be a positive number of milliseconds: omit it for a key without a TTL",

@@ -1,6 +1,6 @@
 /** Validates schedule timings and computes run times. */
 import { messageOf, RaftKVError } from "../../base/errors.ts";
-import { checkOptions, invalidOption } from "../../base/validation.ts";
+import { checkNotTimestamp, checkOptions, invalidOption } from "../../base/validation.ts";
 import { nextCronTime } from "./cron.ts";
 
 /** Next cron occurrences, and validated time zones, cached per process. */
@@ -53,6 +53,7 @@ export function checkTiming(timing: unknown): Timing {
   if (cron === undefined) {
     if (timeZone !== undefined)
       throw invalidOption("timeZone", timeZone, "omitted when every is set");
+    checkNotTimestamp("option every", every);
     if (Number.isInteger(every) && every >= EVERY_MS_MIN && every <= EVERY_MS_MAX) {
       return { every, missed };
     }

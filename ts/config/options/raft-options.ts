@@ -10,6 +10,7 @@ import {
 } from "../../base/group-overrides.ts";
 import {
   checkNames,
+  checkNotTimestamp,
   checkOptions,
   invalidOption,
   isRecord,
@@ -126,6 +127,7 @@ function checkExpiry(expiry: unknown): void {
   }
   checkNames("option of expiry", expiry, ["after", "since"]);
   const { after, since } = expiry;
+  checkNotTimestamp("option expiry.after", after);
   if (!Number.isInteger(after) || (after as number) < 1 || (after as number) > AFTER_MS_MAX) {
     const allowed = "a whole number of milliseconds, 1 or more and a hundred years at most";
     throw invalidOption("expiry.after", after, allowed);

@@ -1,5 +1,5 @@
 /** A worker's leases, and the jobs that it runs under them. */
-import { checkDuration, optionError } from "../../base/validation.ts";
+import { checkDuration } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { LEASE_SAFE_RATIO } from "../part.ts";
 import { readRecord, type Settings } from "./record.ts";
@@ -51,8 +51,6 @@ export interface JobPorts {
 
 /** Checks for renewal and expiry per lease period. */
 const CHECKS_PER_LEASE = 8;
-/** As a delay this is 31 years, and as a timestamp the year 2001. */
-const TIMESTAMP_MIN = 1e12;
 
 /**
  * The lease on the jobs returned by one command. Without a renewal it becomes overdue, which aborts
@@ -223,11 +221,6 @@ export class JobRun<Data> {
 
   postpone(delay: number): void {
     const checked = checkDuration("delay of postpone", delay, 0);
-    if (checked >= TIMESTAMP_MIN) {
-      throw optionError(
-        `The delay of postpone is ${checked}, which looks like a timestamp. Pass the milliseconds to wait: postpone(time - Date.now()).`,
-      );
-    }
     this.ports.expectControl("Postponing a job");
     this.postponedBy = checked;
   }

@@ -97,6 +97,7 @@ test.each([
   ['{"key":"a\\"","value":[1, 9007199254740993]}', '{"$bigint":"9007199254740993"}'],
   ['{"key":1,"value":-1e999}', "too large"],
   ['{"key":1,"value":1,"ttl":0}', "positive number"],
+  [`{"key":1,"value":1,"ttl":${NOW}}`, "looks like a timestamp"],
   ['{"key":1,"value":1,"ttl":"60"}', "positive number"],
   [`{"key":1,"value":1,"ttl":1,"expiresAt":${NOW}}`, "not both"],
   [`{"key":1,"value":1,"expiresAt":${NOW / 1000}}`, "milliseconds since 1970"],
