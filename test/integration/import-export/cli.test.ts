@@ -4,7 +4,6 @@ import { cp } from "node:fs/promises";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { findAdminToken } from "../../../ts/config/options/generated-credentials.ts";
 import { type Key, openStore, type ValuePerKey } from "../../../ts/index.ts";
 import { HOOK_BACKLOG_MAX } from "../../../ts/shard/leader/hooks/retry-queue.ts";
 import { json, raftKv, startRaftKv } from "../cli/support.ts";
@@ -259,9 +258,7 @@ test("both commands continue when the server has closed an idle connection", asy
   await new Promise<void>((resolve) => proxy.listen(0, "127.0.0.1", resolve));
   onTestFinished(() => void proxy.close());
   const RAFT_KV_CONNECT = `127.0.0.1:${(proxy.address() as AddressInfo).port}`;
-  const RAFT_KV_ADMIN_TOKEN = findAdminToken(host, Number(port))!.token;
-  const run = (...args: string[]) =>
-    raftKv(args, { ...environment, RAFT_KV_CONNECT, RAFT_KV_ADMIN_TOKEN });
+  const run = (...args: string[]) => raftKv(args, { ...environment, RAFT_KV_CONNECT });
   const text = linesOf(numbered(1));
   expect(await json(run("import", fileOf(text), "--json"))).toMatchObject({ created: 1 });
   expect(await run("export")).toMatchObject({ code: 0, output: text });

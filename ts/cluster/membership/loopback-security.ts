@@ -10,15 +10,19 @@
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
+import { dirname } from "node:path";
 import { isLoopback, splitAddress } from "../../config/options/admin-settings.ts";
 import type { ClientSettings } from "../../config/options/client-options.ts";
 import { findUserSecret, userSecret } from "../../config/options/generated-credentials.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
-import { replaceFile } from "../../config/options/private-files.ts";
+import { makePrivateFolder, replaceFile } from "../../config/options/private-files.ts";
 import type { Secrets } from "../../replica/addon/secret.ts";
 
-/** Holds "new" or nothing. A directory without this file belongs to an unauthenticated cluster. */
-const STAGE_FILE = "peer-security";
+/**
+ * Holds "new" or nothing. A directory without this file belongs to an unauthenticated cluster. It
+ * is in the host's folder, because the engine does not restrict a directory with unknown files.
+ */
+const STAGE_FILE = "shared/peer-security";
 /** Time to wait for a greeting before half-closing, which some proxies turn into a full close. */
 const GREETING_WAIT_MS = 50;
 /** How long a frozen seed can delay the start of an empty node. */
@@ -80,6 +84,7 @@ function writeStage(dataDir: string, stage: Stage | undefined): void {
   if (dataDir === ":memory:") return;
   const path = `${dataDir}/${STAGE_FILE}`;
   try {
+    makePrivateFolder(dirname(path));
     if (stage === undefined) rmSync(path);
     // An empty file needs no free block.
     else replaceFile(path, stage === "new" ? stage : "");

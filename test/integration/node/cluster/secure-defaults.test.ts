@@ -147,7 +147,7 @@ describe("a peer port on loopback", () => {
 
 describe("a cluster that ran without authentication", () => {
   /** 0.4.0 writes no such file. */
-  const forget = (dataDir: string) => rmSync(join(dataDir, "peer-security"));
+  const forget = (dataDir: string) => rmSync(join(dataDir, "shared/peer-security"));
 
   it("restarts and grows with a warning, until all nodes restart with insecure: false", async () => {
     const addresses = await freeAddresses(3);
