@@ -6,7 +6,7 @@
  * ```
  *
  * By default it runs 200 seeds starting at 1, each with 12 s of virtual time, in all modes: `kept`
- * (native shards), `run` (legacy shards), `turnover` (nodes join and leave in waves),
+ * (all workloads), `turnover` (nodes join and leave in waves),
  * `churn` (short-lived nodes), `eviction` (sessions are evicted before retries), `transactions` and
  * `backlog` (a busy queue and a hot key).
  */

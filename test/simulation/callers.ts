@@ -52,7 +52,6 @@ export class Callers {
   private async caller(node: CallingNode): Promise<void> {
     const { time, calls, ttlWorkload, alarms, bulkWorkload, randomWorkload, nodes, keys } =
       this.world;
-    const isNative = this.world.options.isNative ?? false;
     const { owner } = node;
     const isBusy = () =>
       this.isRunning &&
@@ -64,11 +63,10 @@ export class Callers {
       const { keyspace, process } = node;
       await time.pause(owner, time.between(1, 60));
       if (keyspace === undefined) continue;
-      if (isNative && time.chance(0.15)) await ttlWorkload.call(keyspace);
-      if (isNative && time.chance(0.05)) await alarms.call(keyspace);
-      if (isNative && time.chance(0.03)) await bulkWorkload.call(keyspace, owner);
-      if (isNative && time.chance(0.3))
-        void randomWorkload.call({ ...node }, { ...time.pick(nodes)! });
+      if (time.chance(0.15)) await ttlWorkload.call(keyspace);
+      if (time.chance(0.05)) await alarms.call(keyspace);
+      if (time.chance(0.03)) await bulkWorkload.call(keyspace, owner);
+      if (time.chance(0.3)) void randomWorkload.call({ ...node }, { ...time.pick(nodes)! });
       const key = time.pick(keys)!;
       if (time.chance(0.3)) await calls.query(keyspace, key);
       else {
@@ -77,8 +75,8 @@ export class Callers {
           const options = this.options(owner);
           // Commands of one tick share a log entry, whatever the outcome for each key.
           const other = time.chance(0.3) ? time.pick(keys)! : key;
-          const fails = isNative && time.chance(FAILED);
-          sent.push(calls.command(keyspace, process, other, options, { isNative, fails }));
+          const fails = time.chance(FAILED);
+          sent.push(calls.command(keyspace, process, other, options, { mayHaveId: true, fails }));
           if (time.chance(0.3)) await time.pause(owner, time.between(0, 5));
         }
         if ((await Promise.all(sent)).includes(true)) wrote();

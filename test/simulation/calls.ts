@@ -29,19 +29,14 @@ export type Ids = readonly string[];
 export type IdKeyspace = Keyspace<string, string, number, "get", Ids>;
 
 /** A module that appends each command's id to the value and reports it to `happened`. */
-export function idModule(
-  happened: (id: string) => void = () => undefined,
-): ValuePerKey<Ids, string, string, number, "get", Ids> {
+export function idModule(): ValuePerKey<Ids, string, string, number, "get", Ids> {
   return {
-    command: (previous = [], _size, _key, id) => {
-      happened(id);
-      return [previous.length + 1, 1, [...previous, id], 1];
-    },
+    command: (previous = [], _size, _key, id) => [previous.length + 1, 1, [...previous, id], 1],
     query: (value) => [value, 1],
   };
 }
 
-/** Fraction of commands on native shards that have an idempotency key. */
+/** Fraction of the callers' commands that have an idempotency key. */
 const WITH_ID = 0.25;
 
 /** Slower calls are written to the trace. */
@@ -83,12 +78,12 @@ export class Calls {
     process: string,
     key: string,
     options?: CallOptions,
-    way: { readonly isNative?: boolean | undefined; readonly fails?: boolean | undefined } = {},
+    way: { readonly mayHaveId?: boolean | undefined; readonly fails?: boolean | undefined } = {},
   ): Promise<boolean> {
     const begun = this.time.now;
-    const { isNative = false, fails = false } = way;
+    const { mayHaveId = false, fails = false } = way;
     const id = `${process}#${this.all.length}${fails ? FAILING : ""}`;
-    const hasId = isNative && !fails && this.time.chance(WITH_ID);
+    const hasId = mayHaveId && !fails && this.time.chance(WITH_ID);
     const call: Call = { id, key, process, begun, outcome: "pending", hasId, isRepeated: false };
     this.all.push(call);
     this.pending.add(call);

@@ -2,7 +2,7 @@
 import type { NodeLifecycle } from "../../ts/node/lifecycle.ts";
 import type { Calls, IdKeyspace, Ids } from "./calls.ts";
 import { checkCallOrder } from "./invariants/call-order.ts";
-import { checkEqual, checkEqualState } from "./invariants/equal-replicas.ts";
+import { checkEqualState } from "./invariants/equal-replicas.ts";
 import { checkCounts } from "./invariants/exact-counts.ts";
 import type { Effects } from "./invariants/exactly-once.ts";
 import type { HookChecker } from "./invariants/hooks.ts";
@@ -42,12 +42,11 @@ export interface RunRecord {
   readonly told: HookChecker | null;
   readonly nodes: readonly LiveNode[];
   readonly keys: readonly string[];
-  readonly isNative: boolean;
 }
 
 /** @throws the violated invariant */
 export async function checkFinalState(run: RunRecord): Promise<void> {
-  const { calls, effects, oracle, isNative } = run;
+  const { calls, effects, oracle } = run;
   await useAll(run);
   const values = await allValues(run);
   checkCounts(calls.all, values);
@@ -55,10 +54,6 @@ export async function checkFinalState(run: RunRecord): Promise<void> {
   checkCallOrder(calls.all, values);
   run.tasks.check(values);
   checkOneOwner(oracle.shards);
-  if (!isNative) {
-    checkReplicas(run);
-    return;
-  }
   checkNativeShards(run, values);
   await finishAll(run);
   run.told?.check(calls.all);
@@ -150,16 +145,6 @@ function checkNativeShards({ world, oracle }: RunRecord, values: Map<string, Ids
     for (const { node, open } of world.running) {
       const found = open.get(group)?.shard;
       if (found != null) checkEqualState(shard, found, `group ${group} on node ${node}`);
-    }
-  }
-}
-
-function checkReplicas({ oracle, nodes }: RunRecord): void {
-  for (const { lifecycle } of nodes) {
-    const core = lifecycle?.core();
-    for (const expected of oracle.replicas.values()) {
-      const found = core?.host.replica(expected.group);
-      if (core !== undefined && found !== undefined) checkEqual(expected, found, core.nodeId);
     }
   }
 }

@@ -19,17 +19,15 @@ async function findViolation(first: number, options: RunOptions = {}): Promise<s
 }
 
 test.each(KNOWN_BUGS)("the simulation detects that $name", async (bug) => {
-  const { inject, violation, seed, isLegacy = false, tasks = [] } = bug;
+  const { inject, violation, seed, tasks = [] } = bug;
   const restore = inject();
   try {
-    expect(await findViolation(seed, { isNative: !isLegacy, tasks })).toMatch(violation);
+    expect(await findViolation(seed, { tasks })).toMatch(violation);
   } finally {
     restore();
   }
 });
 
 test("the simulation detects that later commands overtake rejected ones", async () => {
-  expect(await findViolation(2, { isNative: true, keepsOrder: false, tasks: [] })).toMatch(
-    /overtook/,
-  );
+  expect(await findViolation(2, { keepsOrder: false, tasks: [] })).toMatch(/overtook/);
 });

@@ -46,8 +46,6 @@ export interface KnownBug {
   readonly name: string;
   inject(): () => void;
   readonly violation: RegExp;
-  /** Whether the bug needs legacy shards. */
-  readonly isLegacy?: boolean;
   /** The background tasks that expose it. */
   readonly tasks?: readonly TaskKind[];
   /** The first seed to try, chosen because it detects the bug quickly. */
@@ -293,18 +291,18 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
   },
 ];
 
-/** Mechanisms of command logs, on which a legacy shard depends until it has migrated. */
-const LEGACY_SHARD_BUGS: readonly KnownBug[] = [
+/** Mechanisms of command logs, which the system groups and the consensus groups of 0.1.0 have. */
+const COMMAND_LOG_BUGS: readonly KnownBug[] = [
   {
-    name: "a legacy shard applies a retry again",
+    name: "a legacy group applies a retry again",
     inject: () => patch(Sessions.prototype, "find", () => () => undefined),
     violation: /took effect 2 times/,
     seed: 1,
   },
   {
-    name: "a legacy leader serves reads before applying all committed entries",
+    name: "a leader serves reads before applying all committed entries",
     inject: () => patch(Leases.prototype, "missing", () => () => 0),
-    violation: /missed .*, which was acknowledged/,
+    violation: /missed /,
     seed: 1,
   },
 ];
@@ -408,7 +406,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
   ...NATIVE_SHARD_BUGS,
   ...TASK_BUGS,
   ...TRANSACTION_BUGS.map((bug) => ({ ...bug, tasks: ["transactions"] as const })),
-  ...LEGACY_SHARD_BUGS.map((bug) => ({ ...bug, isLegacy: true })),
+  ...COMMAND_LOG_BUGS.map((bug) => ({ ...bug, tasks: ["groups"] as const })),
   {
     name: "a lock is renewed only locally",
     inject: () => patch(Lock.prototype, "renew", () => renewUnasked),

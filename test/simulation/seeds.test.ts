@@ -3,9 +3,9 @@
  * longer seeds, and selects tests by the "seed N," in their titles.
  *
  * RAFT_KV_SEEDS is the number of seeds and RAFT_KV_SEED the first. RAFT_KV_WAY selects one mode:
- * "kept" (native shards), "run" (legacy shards), "turnover" (nodes join and leave in waves),
+ * "kept" (all workloads), "turnover" (nodes join and leave in waves),
  * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries),
- * "transactions" (native shards, with transactions as the only background task) or "backlog" (a busy
+ * "transactions" (transactions as the only background task) or "backlog" (a busy
  * queue and a hot key, whose load continues after the faults).
  */
 
@@ -26,28 +26,27 @@ const count = Number(process.env.RAFT_KV_SEEDS ?? DEFAULT_SEEDS);
 const duration = Number(process.env.RAFT_KV_DURATION ?? DEFAULT_DURATION_MS);
 const seeds = Array.from({ length: count }, (_, at) => first + at);
 const isWanted = (mode: string) => (process.env.RAFT_KV_WAY ?? mode) === mode;
-const modes = (["kept", "run"] as const).filter(isWanted);
 
 let longest = { seed: first, outage: 0 };
 afterAll(() => {
-  if (process.env.RAFT_KV_SUMMARY === undefined || modes.length === 0) return;
+  if (process.env.RAFT_KV_SUMMARY === undefined || !isWanted("kept")) return;
   console.log(`longest outage with a live majority: ${longest.outage} ms (seed ${longest.seed})`);
 });
 
-test.each(seeds.flatMap((seed) => modes.map((mode) => [seed, mode] as const)))(
-  "all invariants hold for seed %i, mode %s",
-  async (seed, mode) => {
-    const summary = await simulate(seed, { duration, isNative: mode === "kept" });
+test.each(isWanted("kept") ? seeds : [])(
+  "all invariants hold for seed %i, mode kept",
+  async (seed) => {
+    const summary = await simulate(seed, { duration });
     if (summary.outage > longest.outage) longest = { seed, outage: summary.outage };
     expect(summary.commands).toBeGreaterThan(0);
-    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, ${mode}`, summary);
+    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, kept`, summary);
   },
 );
 
 test.each(isWanted("transactions") ? seeds : [])(
   "all invariants hold for seed %i, mode transactions",
   async (seed) => {
-    const { tasks } = await simulate(seed, { duration, isNative: true, tasks: ["transactions"] });
+    const { tasks } = await simulate(seed, { duration, tasks: ["transactions"] });
     expect(tasks.get("final read: done")).toBe(1);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, transactions`, tasks);
   },
@@ -55,7 +54,6 @@ test.each(isWanted("transactions") ? seeds : [])(
 
 /** The load outlasts the faults by more than a stall may take, which makes this mode slow. */
 const BACKLOG = {
-  isNative: true,
   tasks: ["backlog"],
   calm: STALL_MS_MAX + 1_000,
   callersPerNode: 1,
@@ -93,10 +91,10 @@ test.each(isWanted("eviction") ? seeds : [])(
   },
 );
 
-test.each(modes)(
-  "a seed replays identically and differs from the next seed in mode %s",
-  async (mode) => {
-    const short = { duration: 3_000, isNative: mode === "kept" };
+test.runIf(isWanted("kept"))(
+  "a seed replays identically and differs from the next seed",
+  async () => {
+    const short = { duration: 3_000 };
     const [one, again, other] = [
       await simulate(first, short),
       await simulate(first, short),

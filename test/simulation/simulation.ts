@@ -10,9 +10,9 @@ import { RaftFleetFunctions } from "../../ts/node/api/raft-fleet.ts";
 import { RaftKVFunctions } from "../../ts/node/api/raft-kv.ts";
 import { NodeLifecycle } from "../../ts/node/lifecycle.ts";
 import { bypassFastPath } from "../integration/node/support/fast-path.ts";
-import { setLegacyShards } from "../integration/node/support/legacy-shards.ts";
+import { setLegacyGroups } from "../integration/node/support/legacy-groups.ts";
 import { Callers } from "./callers.ts";
-import { Calls, type IdKeyspace, idModule, KEYSPACE } from "./calls.ts";
+import { Calls, type IdKeyspace, KEYSPACE } from "./calls.ts";
 import { checkFinalState, type RunRecord } from "./final-checks.ts";
 import { messageOf, runIn } from "./harness.ts";
 import { AvailabilityChecker } from "./invariants/availability.ts";
@@ -34,6 +34,7 @@ import {
 import { changePolicies, FEW } from "./policies.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { BackgroundTasks } from "./tasks/all.ts";
+import { hasLegacyGroup, TRANSIENT_GROUP } from "./tasks/transient-group.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
 import { AlarmWorkload } from "./workloads/alarms.ts";
 import { BulkWorkload } from "./workloads/bulk.ts";
@@ -76,21 +77,21 @@ interface SimulatedNode {
 /** Runs a seed. @throws the violated invariant, with the end of the trace */
 export async function simulate(seed: number, options: RunOptions = {}): Promise<Summary> {
   const simulation = new Simulation(seed, options);
-  setLegacyShards(!options.isNative);
+  setLegacyGroups(hasLegacyGroup(seed), TRANSIENT_GROUP);
   const uncrowd = seed % 3 === 0 ? holdBatches() : undefined;
   const unfill = seed % 4 === 0 ? fillHeaps() : undefined;
   const unclog = seed % 7 === 6 ? fillLogs() : undefined;
   const hasten = seed % 26 > 12 ? slowCommands() : undefined;
   const expectLess = allowLoadShedding();
   const realTurns = simulateTurns(simulation.time, seed % 5 < 2);
-  const { duration = DURATION, isNative } = options;
+  const { duration = DURATION } = options;
   const only = ["transactions", "backlog"].find((kind) => kind === options.tasks?.join());
-  const way = only ?? (isNative ? "kept" : "run");
+  const way = only ?? "kept";
   const again = `node scripts/simulate.mjs --seed ${seed} --duration ${duration} --way ${way}`;
   try {
     return await runIn(simulation.world, again, () => simulation.run());
   } finally {
-    setLegacyShards(false);
+    setLegacyGroups(false);
     uncrowd?.();
     unfill?.();
     unclog?.();
@@ -162,7 +163,8 @@ class Simulation {
     });
     const happened = (id: string) => this.effects.happened(id);
     this.oracle = new Oracle({
-      ...{ module: idModule(happened) as never, keys: this.keys, happened },
+      keys: this.keys,
+      happened,
       executions: randomWorkload.executions,
       differs: (error) => this.time.fail(error),
     });
@@ -174,7 +176,7 @@ class Simulation {
     const run = { world, oracle, calls, progress, shown, nodes, keys, options, restart };
     this.tasks = new BackgroundTasks(run, seed);
     const told = new HookChecker(time, (key) => histories.of(key), time.chance(0.5));
-    this.told = options.isNative && this.time.chance(0.5) ? told : null;
+    this.told = this.time.chance(0.5) ? told : null;
     this.world.watchers.push((group, index, entry) => this.committed(group, index, entry));
   }
 
@@ -187,7 +189,7 @@ class Simulation {
       this.nodes.every(({ keyspace }) => keyspace !== undefined),
     );
     for (const node of this.nodes) this.callers.start(node);
-    if (this.options.isNative) void this.watchClient.run(() => time.pick(this.nodes)!);
+    void this.watchClient.run(() => time.pick(this.nodes)!);
     this.scheduleFault();
     changePolicies(this.world, this.nodes, () => this.callers.isRunning);
     this.tasks.start();
@@ -255,9 +257,7 @@ class Simulation {
         try {
           await kv.init();
           await this.tasks.bind({ fleet, kv, owner });
-          const keyspace = this.options.isNative
-            ? await this.openNative(fleet, kv, owner)
-            : await kv.openKeyspace(KEYSPACE, idModule(), null, FEW);
+          const keyspace = await this.openKeyspace(fleet, kv, owner);
           bypassFastPath(lifecycle.core(), () => this.time.chance(SENT));
           if (node.owner === owner) Object.assign(node, { keyspace, fleet });
           this.starting--;
@@ -273,7 +273,7 @@ class Simulation {
     }
   }
 
-  private async openNative(
+  private async openKeyspace(
     fleet: RaftFleetFunctions,
     kv: RaftKVFunctions,
     owner: Owner,
@@ -506,7 +506,6 @@ class Simulation {
     return {
       ...{ time, world, calls, effects, oracle, nodes, keys, tasks, told },
       ...{ ttlWorkload, alarms, bulkWorkload, randomWorkload, watchClient },
-      isNative: this.options.isNative ?? false,
     };
   }
 

@@ -25,8 +25,6 @@ export interface RunOptions {
   readonly losesMessages?: boolean;
   readonly keepsOrder?: boolean;
   readonly callersPerNode?: number;
-  /** Whether to use native rather than legacy shards. */
-  readonly isNative?: boolean;
   /** The seed chooses unless these are given. */
   readonly tasks?: readonly TaskKind[];
 }

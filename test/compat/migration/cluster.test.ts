@@ -14,6 +14,7 @@ import {
   scratchDirectory,
 } from "../../integration/node/support/nodes.ts";
 import { eventually, shardNames } from "../../integration/node/support/waiting.ts";
+import { convertWithKills } from "./kills.ts";
 import { ADDRESSES, COUNT, contents, JOBS, SPLIT_KEYS, sum, values } from "./program.mjs";
 import { unpackSample } from "./samples.mjs";
 
@@ -49,12 +50,17 @@ async function bindModules({ kv, fleet }: RaftKVNode): Promise<void> {
   await fleet.bindGroupModule("sum", sum);
 }
 
-async function checkKeyspaces({ kv }: RaftKVNode): Promise<void> {
+async function checkKeyspaces(
+  node: RaftKVNode,
+  checkCounts?: (node: RaftKVNode) => Promise<void>,
+): Promise<void> {
+  const { kv } = node;
   const read = (keyspace: string, keys: readonly (typeof contents)[number][0][]) =>
     Promise.all(keys.map((key) => kv.query(keyspace, key, null, PATIENT)));
   const keys = contents.map(([key]) => key);
   expect(await read("values", keys)).toEqual(contents.map(([, value]) => value));
-  expect(await read("counts", [0, 1, 2])).toEqual([COUNT, COUNT, COUNT]);
+  if (checkCounts !== undefined) await checkCounts(node);
+  else expect(await read("counts", [0, 1, 2])).toEqual([COUNT, COUNT, COUNT]);
   const integers = Array.from({ length: SPLIT_KEYS }, (_, key) => key);
   expect(await read("split", integers)).toEqual(integers);
 }
@@ -127,3 +133,20 @@ describe.each([
     if (hasParts) await checkParts(node);
   });
 });
+
+it.runIf(process.env.RAFT_KV_TEST_LONG)(
+  "a cluster of 0.1.0 loses nothing if leaders are killed at every step of its conversion",
+  async () => {
+    const sample = unpackSample("cluster-0.1.0.json.br", scratchDirectory());
+    const options = ADDRESSES.map((listen, at) => ({
+      dataDir: join(sample, `node-${at}`),
+      listen,
+      seeds: ADDRESSES,
+    }));
+    const { points, checkCounts } = await convertWithKills(options, KEYSPACES);
+    expect(points).toEqual(expect.arrayContaining(["split finish", "copying", "awaiting"]));
+    const nodes = await Promise.all([start(sample, 0), start(sample, 1), start(sample, 2)]);
+    await Promise.all(nodes.map(bindModules));
+    await checkKeyspaces(nodes[0], checkCounts);
+  },
+);

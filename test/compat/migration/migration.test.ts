@@ -4,22 +4,18 @@
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { afterEach, expect, it } from "vitest";
+import { expect, it } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
-import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { WallClocks } from "../../chaos/support/clock.ts";
-import { setLegacyShards } from "../../integration/node/support/legacy-shards.ts";
 import { openNode, QUICK, scratchDirectory } from "../../integration/node/support/nodes.ts";
-import { eventually, shardNames, sleep } from "../../integration/node/support/waiting.ts";
+import { eventually, shardNames } from "../../integration/node/support/waiting.ts";
 import { startCommand } from "../../integration/process/support/programs.ts";
 import { COUNT, contents, LARGE, LAYERED, sum, values } from "./program.mjs";
 import { unpackSample } from "./samples.mjs";
 
 /** With a clock that is behind, a group's time continues from its last entry. */
 const BEFORE_SAMPLES = Date.UTC(2027, 0);
-
-afterEach(() => setLegacyShards(false));
 
 /** Unpacks the sample data directory that `write-directory.mjs` wrote in this format. */
 function storedDirectory(format: number): string {
@@ -64,7 +60,7 @@ it("a format 2 directory opens intact, migrates, and keeps its values when the c
   await checkContents(node);
   await waitForMigration(node, ["values", "counts"]);
   // Earlier releases refuse it from now on.
-  expect(readFileSync(join(directory, "format"), "utf8")).toBe("7\n");
+  expect(readFileSync(join(directory, "format"), "utf8")).toBe("10\n");
   await checkContents(node);
   await checkTotals(node);
   await node.close();
@@ -150,55 +146,4 @@ it("a format 9 directory keeps a queue's limits, failures and timeouts", async (
   const error = await new Promise((resolve) => worker.on("failed", (_, error) => resolve(error)));
   await worker.close();
   expect(error).toMatchObject({ name: "JobTimeoutError" });
-});
-
-it("migration loses no command when the source and target leaders are killed under load", async () => {
-  setLegacyShards(true);
-  const start = (node: Pick<RaftKVNode, "kv">) =>
-    node.kv.openKeyspace("counts", values, null, { maxShards: 1 });
-  await using cluster = await createTestCluster({ start, options: QUICK });
-  await cluster.settled();
-  const KEYS = 20;
-  const patient = { timeout: 2_000, retry: 20, retryInterval: 100 };
-  const [added, unknown] = [new Array(KEYS).fill(0), new Array(KEYS).fill(0)];
-  let isOver = false;
-  const count = async (at: number) => {
-    for (let key = at; !isOver; key = (key + 3) % KEYS) {
-      const node = cluster.nodes[at] as TestNode;
-      try {
-        if (!node.running)
-          throw Object.assign(new Error("not running"), { outcome: "not applied" });
-        await node.kv.command("counts", key, { add: 1 }, patient);
-        added[key]++;
-      } catch (error) {
-        if ((error as { outcome?: string }).outcome !== "not applied") unknown[key]++;
-        await sleep(20);
-      }
-    }
-  };
-  const counting = [0, 1, 2, 0, 1, 2].map(count);
-  const total = () => added.reduce((all, some) => all + some, 0);
-  await eventually("some commands", () => total() > 200);
-
-  const sender = await cluster.leaderOf("counts_0");
-  setLegacyShards(false);
-  await eventually("the migration to start", async () => {
-    const { transfers } = await sender.fleet.admin.status();
-    return transfers.length > 0 || (await shardNames(sender, "counts"))[0] === "counts_0b";
-  });
-  await cluster.kill(sender);
-  await cluster.restart(sender);
-  const receiver = await cluster.leaderOf("counts_0b");
-  await cluster.kill(receiver);
-  await cluster.restart(receiver);
-  await waitForMigration(cluster.nodes[0] as unknown as RaftKVNode, ["counts"]);
-  const before = total();
-  await eventually("more commands", () => total() > before + 200);
-  isOver = true;
-  await Promise.all(counting);
-  for (let key = 0; key < KEYS; key++) {
-    const found = await cluster.nodes[key % 3]?.kv.query("counts", key, null, patient);
-    expect(found).toBeGreaterThanOrEqual(added[key]);
-    expect(found).toBeLessThanOrEqual(added[key] + unknown[key]);
-  }
 });

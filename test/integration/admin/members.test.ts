@@ -5,12 +5,12 @@ import { raftKv } from "../cli/support.ts";
 import { waitForView } from "../dashboard/support/stream.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { coreOf } from "../node/support/internals.ts";
-import { runOnLegacyShards } from "../node/support/legacy-shards.ts";
+import { runOnLegacyGroups } from "../node/support/legacy-groups.ts";
 import { sumModule } from "../node/support/placement.ts";
 import { eventually } from "../node/support/waiting.ts";
 
-// A node gets a legacy shard's replica only once it has the code, so the test controls the timing.
-runOnLegacyShards();
+// A node gets a legacy group's replica only once it has the code, so the test controls the timing.
+runOnLegacyGroups();
 
 /** A group's members according to every view that shows them. */
 async function shown({ fleet }: RaftKVNode, name: string) {

@@ -1,11 +1,10 @@
 /** `connect`: calls, errors and closing. */
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it } from "vitest";
 import { resolveClientOptions } from "../../../ts/config/options/client-options.ts";
 import { connect } from "../../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { coreOf } from "../node/support/internals.ts";
-import { setLegacyShards } from "../node/support/legacy-shards.ts";
 import { counterModule, registerModule } from "../node/support/modules.ts";
 import { newNode, openNode } from "../node/support/nodes.ts";
 import { failOnUnhandledErrors } from "../node/support/unhandled.ts";
@@ -142,14 +141,6 @@ it("rejects code and options that no member would run", async () => {
   await member.kv.init();
   const later = await newClient(seeds);
   await expectCode(() => later.kv.command("counts", "a", "add"), "MODULE_NOT_BOUND");
-});
-
-it("rejects a legacy keyspace", async () => {
-  setLegacyShards(true);
-  onTestFinished(() => setLegacyShards(false));
-  const client = await newClient((await startMembers(1)).seeds);
-  await expectCode(() => client.kv.command("counts", "a", "add"), "SHARD_BUSY");
-  await expectCode(() => openCounts(client), "SHARD_BUSY");
 });
 
 it("rejects member-only operations and stays usable", async () => {

@@ -1,6 +1,6 @@
 /** Order, backpressure and interrupted scans, on real nodes behind delayed or failing calls. */
 import { Readable } from "node:stream";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { findDestination } from "../../../ts/admin/import-export/destination.ts";
@@ -10,7 +10,6 @@ import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
 import { MUTATION_BYTES_MAX } from "../../../ts/base/limits.ts";
 import { openStore, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { lifecycleOf } from "../node/support/internals.ts";
-import { setLegacyShards } from "../node/support/legacy-shards.ts";
 import { mapModule } from "../node/support/modules.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { collect, sleep } from "../node/support/waiting.ts";
@@ -160,12 +159,13 @@ test("an export gives up on a scan that never advances, and closes one that is a
   await expect(exportedKeys()).rejects.toThrow("gone");
 });
 
-test("a legacy keyspace fails where it can neither keep keys nor resume a scan", async () => {
-  setLegacyShards(true);
-  onTestFinished(() => setLegacyShards(false));
+test("a legacy shard that 0.4.0 serves can neither keep keys nor resume a scan", async () => {
   const node = await openNode();
   await node.kv.openKeyspace("store", mapModule, null, { maxShards: 1 });
-  const { source, load, exportedKeys } = transfersOf(node);
+  const { source, target, load, exportedKeys } = transfersOf(node);
+  const [open, place] = [source.open.bind(source), target.place.bind(target)];
+  source.open = async (...args) => ({ ...(await open(...args)), isSorted: false });
+  target.place = (keyspace, entries, overwrite) => place(keyspace, entries, overwrite);
   await load(numbered(1_000));
   expect(await exportedKeys()).toHaveLength(1_000);
   await expect(load(numbered(1, "other"))).rejects.toMatchObject({ code: "RESTORE_CONFLICT" });

@@ -1,13 +1,9 @@
 /** Details of application errors reach the application's logger but are redacted from sysdumps. */
-import { afterEach, expect, it } from "vitest";
+import { expect, it } from "vitest";
 import { HOOK_LOG_MESSAGES_MAX } from "../../../ts/config/logging/node-log.ts";
 import type { Logger, RaftKVError, ValuePerKey } from "../../../ts/index.ts";
-import { ODD_KEYS } from "../admin/support/odd-names.ts";
-import { setLegacyShards } from "./support/legacy-shards.ts";
 import { counterModule } from "./support/modules.ts";
 import { openNode } from "./support/nodes.ts";
-
-afterEach(() => setLegacyShards(false));
 
 function recordingLogger(): { logger: Logger; lines: string[] } {
   const lines: string[] = [];
@@ -50,24 +46,6 @@ it("an error in a consensus group's hook is logged", async () => {
   await fleet.command("constructor", 1);
   const text = "the hook of consensus group constructor failed: the mail server is away";
   expect(lines).toContain(text);
-});
-
-it("a sysdump omits the key of a nondeterministic command", async () => {
-  setLegacyShards(true);
-  const { logger, lines } = recordingLogger();
-  const node = await openNode({ logger });
-  let calls = 0;
-  const impure = { ...counterModule, command: () => [calls++, 1, calls, 1] as never };
-  const options = { checkDeterminism: true };
-  const policy = { maxShards: 1 };
-  const counters = await node.kv.registerKeyspace("odd", impure, null, policy, options);
-  const keys = ODD_KEYS.filter((key) => key.length > 3).map((key) => `key ${key}`);
-  for (const key of keys) await counters.command(key, "add");
-  expect(lines.some((line) => line.includes("produced different outcomes"))).toBe(true);
-  const dump = JSON.stringify(await node.fleet.admin.sysdump());
-  expect(dump).toContain("NOT_DETERMINISTIC (odd)");
-  expect(dump).not.toContain("key ordinary");
-  expect(dump).not.toContain("produced different outcomes");
 });
 
 it.each(["an alarm", "a command on all keys"])(

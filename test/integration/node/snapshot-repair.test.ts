@@ -1,22 +1,40 @@
-/** Repair at startup of the snapshots of the fleet, the directory and legacy shards. */
+/** Repair at startup of the snapshots of the fleet, the directory and legacy groups. */
 import { readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
 import { OWN_CALL } from "../../../ts/calls/call.ts";
 import { FOR_HOSTS, groupRoute } from "../../../ts/calls/write/requests.ts";
-import { createNode, type NodeOptions, type RaftKVNode } from "../../../ts/index.ts";
+import {
+  createNode,
+  type DataModule,
+  type NodeOptions,
+  type RaftKVNode,
+} from "../../../ts/index.ts";
 import { freeAddresses, QUICK_CLUSTER } from "./support/cluster.ts";
-import { add, counters } from "./support/counters.ts";
 import { coreOf, replicaOf } from "./support/internals.ts";
-import { runOnLegacyShards } from "./support/legacy-shards.ts";
+import { runOnLegacyGroups } from "./support/legacy-groups.ts";
 import { scratchDirectory } from "./support/nodes.ts";
 import { waitForPlacement } from "./support/placement.ts";
 import { eventually } from "./support/waiting.ts";
 
-runOnLegacyShards();
+runOnLegacyGroups();
 
-const [FLEET, DIRECTORY, SHARD] = ["RaftFleet.Fleet", "RaftKV.Keyspaces", "kv_0"];
-const KEYS = Array.from(Array(2_000).keys());
+const [FLEET, DIRECTORY, GROUP] = ["RaftFleet.Fleet", "RaftKV.Keyspaces", "counts"];
+const PATIENT = { retry: 20 };
+
+const counts: DataModule<number[], null, number[], null, number> = {
+  init: () => Array(2_000).fill(0),
+  command: (before) => {
+    const after = before.map((count) => count + 1);
+    return [after, after];
+  },
+  query: ({ length }) => length,
+};
+
+/** Increments all counts, and returns the distinct results. */
+async function add({ fleet }: RaftKVNode): Promise<Set<number>> {
+  return new Set((await fleet.command(GROUP, null, PATIENT)) as number[]);
+}
 
 function corrupt(file: string): void {
   writeFileSync(file, readFileSync(file).fill(1, 200, 220));
@@ -36,11 +54,14 @@ async function clusterWithSnapshots(names: readonly string[], more: NodeOptions 
     onTestFinished(() => node.close());
     await node.fleet.activate("zone");
     await node.kv.init();
-    await node.kv.openKeyspace("kv", counters, null, { maxShards: 1 });
+    await node.fleet.bindGroupModule(GROUP, counts);
+    if (coreOf(node).group(GROUP) === undefined)
+      await node.fleet.addConsensusGroup(GROUP, 3, { module: counts });
+    await node.fleet.query(GROUP, null, { retry: 6 });
     return node;
   };
   const first = await open(0);
-  await add(first, KEYS, 1);
+  await add(first);
   const groups = names.map((name) => replicaOf(first, name).group);
   const files = (at: number): string[] => {
     const folder = join(directories[at]!, "snapshots");
@@ -63,7 +84,7 @@ async function clusterWithSnapshots(names: readonly string[], more: NodeOptions 
 }
 
 it("repairs corrupt, truncated and missing snapshots on a founder without seeds", async () => {
-  const { nodes, groups, open, files } = await clusterWithSnapshots([FLEET, DIRECTORY, SHARD]);
+  const { nodes, groups, open, files } = await clusterWithSnapshots([FLEET, DIRECTORY, GROUP]);
   let node = nodes[0]!;
   const { cluster, node: id } = coreOf(node).engine.identity();
   let count = 1;
@@ -71,25 +92,25 @@ it("repairs corrupt, truncated and missing snapshots on a founder without seeds"
     await node.close();
     expect(files(0)).toHaveLength(3);
     for (const file of files(0)) harm(file);
-    expect(await add(nodes[1]!, KEYS, 1)).toEqual(new Set([++count]));
+    expect(await add(nodes[1]!)).toEqual(new Set([++count]));
     node = await open(0, []);
     const { engine } = coreOf(node);
     expect(engine.identity()).toMatchObject({ cluster, node: id });
-    expect(await add(node, KEYS, 1)).toEqual(new Set([++count]));
+    expect(await add(node)).toEqual(new Set([++count]));
     await eventually("equal replicas", async () => (await node.fleet.admin.verify()).verified);
     for (const group of groups) expect(await engine.scrub(group)).toBe(true);
   }
 });
 
 it("accepts a snapshot that is ahead of the local log", async () => {
-  const { nodes, open, files, writeSnapshots } = await clusterWithSnapshots([FLEET, SHARD]);
+  const { nodes, open, files, writeSnapshots } = await clusterWithSnapshots([FLEET, GROUP]);
   await nodes[0]!.close();
   files(0).forEach(truncate);
-  await add(nodes[1]!, KEYS, 1);
+  await add(nodes[1]!);
   await writeSnapshots(nodes[1]!);
   const node = await open(0);
   await nodes[2]!.close();
-  expect(await add(node, KEYS, 1)).toEqual(new Set([3]));
+  expect(await add(node)).toEqual(new Set([3]));
 });
 
 it("repairs a majority from the last intact replica after a full restart", async () => {
@@ -99,23 +120,23 @@ it("repairs a majority from the last intact replica after a full restart", async
   await Promise.all(nodes.map((node) => node.close()));
   [0, 1].flatMap(files).forEach(corrupt);
   const [node] = await Promise.all([open(0), open(1), open(2)]);
-  expect(await add(node, KEYS, 1)).toEqual(new Set([2]));
+  expect(await add(node)).toEqual(new Set([2]));
 });
 
 it("rejoins a cluster that removed the node while it was down", async () => {
   const options = { nodePurgeFailureTimeWindow: 2_000 };
-  const { nodes, open, files } = await clusterWithSnapshots([FLEET, DIRECTORY, SHARD], options);
+  const { nodes, open, files } = await clusterWithSnapshots([FLEET, DIRECTORY, GROUP], options);
   const survivors = nodes.slice(1);
   await nodes[0]!.close();
   files(0).forEach(truncate);
   await eventually("the removal", () => coreOf(survivors[0]!).fleet.nodes.size === 2);
   await waitForPlacement(survivors);
   const node = await open(0);
-  expect(await add(node, KEYS, 1)).toEqual(new Set([2]));
+  expect(await add(node)).toEqual(new Set([2]));
   await waitForPlacement([node, ...survivors]);
 });
 
-it.each([FLEET, DIRECTORY, SHARD])(
+it.each([FLEET, DIRECTORY, GROUP])(
   "keeps the files if no replica of %s is intact",
   async (name) => {
     const { nodes, open, files, writeSnapshots } = await clusterWithSnapshots([name]);

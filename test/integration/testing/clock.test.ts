@@ -1,10 +1,9 @@
 /** Advancing the clock of a test cluster. */
-import { afterEach, describe, expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
 import type { ValuePerKey } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
-import { setLegacyShards } from "../node/support/legacy-shards.ts";
 
 const HOUR_MS = 3_600_000;
 const PATIENT = { timeout: 2_000, retry: 20, retryInterval: 100 };
@@ -21,16 +20,8 @@ const open = (node: TestNode) => node.kv.openKeyspace("holds", holds, null, { ma
 const take = (node: TestNode, key: string) => node.kv.command("holds", key, null, PATIENT);
 const isTaken = (node: TestNode, key: string) => node.kv.query("holds", key, null, PATIENT);
 
-afterEach(() => {
-  setLegacyShards(false);
-});
-
-describe.each([
-  ["the JS runtime", true],
-  ["the engine", false],
-])("where %s keeps the state", (_who, isLegacy) => {
+describe("advanceTime", () => {
   it("advances time consistently across replicas and leader changes", async () => {
-    setLegacyShards(isLegacy);
     await using cluster = await createTestCluster({ start: open });
     const { nodes } = cluster;
     const divergences: unknown[] = [];
@@ -72,7 +63,6 @@ describe.each([
   });
 
   it("applies to shards created later", async () => {
-    setLegacyShards(isLegacy);
     await using cluster = await createTestCluster({ nodes: 1, start: open });
     const [node] = cluster.nodes as [TestNode];
     const keys = Array.from({ length: 20 }, (_, at) => `key ${at}`);

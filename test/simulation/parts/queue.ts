@@ -37,11 +37,8 @@ export class QueueTasks extends Part<Queue<string>> {
       this.work,
       this.task("add", 300, (queue) => this.add(queue)),
       this.task("add large jobs", 6_000, (queue) => this.add(queue, BALLAST)),
-      // A keyspace with legacy shards has neither transactions nor an archive.
-      ...[
-        this.task("add in a transaction", 1_000, (queue, site) => this.addAtomically(queue, site)),
-        this.task("get", 1_000, (queue) => this.get(queue)),
-      ].map((task): Task => ({ ...task, codes: ["UPGRADE_REQUIRED"] })),
+      this.task("add in a transaction", 1_000, (queue, site) => this.addAtomically(queue, site)),
+      this.task("get", 1_000, (queue) => this.get(queue)),
       this.task("retry all", 10_000, (queue) => queue.retryDead()),
       this.task("add again", 1_000, (queue) => this.addAgain(queue)),
       this.task("close a worker", 4_000, (_queue, { owner }) => this.close(owner)),

@@ -23,7 +23,12 @@ import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
 import { staleLeaderTask } from "./stale-leaders.ts";
 import { TransactionTasks } from "./transactions.ts";
-import { guestsModule, TRANSIENT_GROUP, TransientGroup } from "./transient-group.ts";
+import {
+  guestsModule,
+  hasLegacyGroup,
+  TRANSIENT_GROUP,
+  TransientGroup,
+} from "./transient-group.ts";
 import { TRANSIENT_KEYSPACE, TransientKeyspace } from "./transient-keyspace.ts";
 import { type Program, Workers } from "./workers.ts";
 
@@ -64,7 +69,6 @@ export class BackgroundTasks {
 
   constructor(run: TaskContext, seed: number) {
     const { world, oracle, calls, shown, nodes, keys, options } = run;
-    const isNative = options.isNative ?? false;
     const tasks = new TaskRunner(world, nodes, run.progress, seed);
     const present = () => oracle.directory?.keyspaces.get(TRANSIENT_KEYSPACE)?.number ?? -1;
     this.run = run;
@@ -75,17 +79,17 @@ export class BackgroundTasks {
       await program.fleet.bindGroupModule(TRANSIENT_GROUP, guestsModule);
       await this.passing.bind(program);
     });
-    this.passing = new TransientKeyspace(world.time, tasks, this.keyspaces, this.workers, isNative);
+    this.passing = new TransientKeyspace(world.time, tasks, this.keyspaces, this.workers);
     const { backup, restore } = new Backups(tasks, this.saved);
     this.jobs = new ScheduleTasks(world.time, tasks);
-    const operator = new Operator(tasks, calls, keys, isNative);
+    const operator = new Operator(tasks, calls, keys);
     const group = () => {
       const found = oracle.fleet?.groups.get(TRANSIENT_GROUP);
       return found?.state === "active" ? found.id : -1;
     };
     this.groups = new Registrations(group);
-    this.group = new TransientGroup(tasks, this.groups, this.workers, isNative);
-    const parts = isNative ? [LockTasks, QueueTasks, CacheTasks, PresenceTasks] : [];
+    this.group = new TransientGroup(tasks, this.groups, this.workers, hasLegacyGroup(seed));
+    const parts = [LockTasks, QueueTasks, CacheTasks, PresenceTasks];
     this.parts = parts.map((Kind) => new Kind(world.time, tasks));
     this.transactions = new TransactionTasks(world, tasks);
     this.backlog = new BacklogTasks(world.time, tasks);
@@ -97,11 +101,11 @@ export class BackgroundTasks {
       moves: operator.moves(),
       looks: operator.inspections(),
       restarts: [{ name: "restart", pause: 3_000, work: ({ owner }) => run.restart(owner) }],
-      schedules: isNative ? this.jobs.all() : [],
-      workers: isNative ? [this.workers.late] : [],
+      schedules: this.jobs.all(),
+      workers: [this.workers.late],
       parts: this.parts.flatMap((part) => part.all()),
-      transactions: isNative ? this.transactions.all() : [],
-      listings: isNative ? new ListingTasks(tasks, calls, keys).all() : [],
+      transactions: this.transactions.all(),
+      listings: new ListingTasks(tasks, calls, keys).all(),
       pauses: [staleLeaderTask(world, calls, keys)],
       backlog: this.backlog.all(),
     };
@@ -126,7 +130,7 @@ export class BackgroundTasks {
   }
 
   private get hasTransactions(): boolean {
-    return this.run.options.isNative === true && this.kinds.includes("transactions");
+    return this.kinds.includes("transactions");
   }
 
   /** Whether the main keyspace needs an ordered index. */

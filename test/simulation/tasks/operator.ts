@@ -18,13 +18,11 @@ export class Operator {
   private readonly tasks: TaskRunner;
   private readonly calls: Calls;
   private readonly keys: readonly string[];
-  private readonly isNative: boolean;
 
-  constructor(tasks: TaskRunner, calls: Calls, keys: readonly string[], isNative: boolean) {
+  constructor(tasks: TaskRunner, calls: Calls, keys: readonly string[]) {
     this.tasks = tasks;
     this.calls = calls;
     this.keys = keys;
-    this.isNative = isNative;
   }
 
   /** Changes of options. */
@@ -35,7 +33,7 @@ export class Operator {
       fleet.setConsensusGroupOptions(GROUP, this.someOptions(false));
     return [
       { name: "options", pause: 3_000, work: keyspace },
-      ...(this.isNative ? [{ name: "options of a group", pause: 3_000, work: group }] : []),
+      { name: "options of a group", pause: 3_000, work: group },
     ];
   }
 
@@ -63,16 +61,7 @@ export class Operator {
       { name: "keys", pause: 1_000, work: (site) => this.pages(site) },
       { name: "query", pause: 300, work: (site) => this.query(site) },
       { name: "keys in shard", pause: 1_000, work: (site) => this.keysInShard(site) },
-      ...(this.isNative
-        ? [
-            {
-              name: "watch",
-              pause: 300,
-              codes: ["HISTORY_GONE"],
-              work: (site: TaskProcess) => this.watch(site),
-            },
-          ]
-        : []),
+      { name: "watch", pause: 300, codes: ["HISTORY_GONE"], work: (site) => this.watch(site) },
       admin("get", (it) => it.get(KEYSPACE, this.tasks.chance.pick(this.keys)!)),
       admin("status", (it) => it.status()),
       admin("groups", (it) => it.groups()),
@@ -83,7 +72,7 @@ export class Operator {
 
   private someOptions(mayMove: boolean): GroupOptions {
     const { chance } = this.tasks;
-    const places = mayMove && this.isNative ? (["memory", "memory"] as const) : [];
+    const places = mayMove ? (["memory", "memory"] as const) : [];
     return chance.pick<GroupOptions>([
       { replicas: chance.pick(REPLICAS)! },
       { durability: chance.pick(["fsync", "buffered", ...places] as const)! },

@@ -17,10 +17,15 @@ export const guestsModule: DataModule<Ids, string, null, null, Ids> = {
   query: (ids) => ids,
 };
 
+/** Whether a seed's group is like those of 0.1.0, whose logs hold commands. */
+export function hasLegacyGroup(seed: number): boolean {
+  return seed % 2 === 0;
+}
+
 /** Repeatedly removes and re-adds a group under the same name while it is in use. */
 export class TransientGroup {
   private readonly tasks: TaskRunner;
-  private readonly isNative: boolean;
+  private readonly isLegacy: boolean;
   private readonly registrations: Registrations;
   private readonly workers: Workers;
   private count = 0;
@@ -29,11 +34,11 @@ export class TransientGroup {
     tasks: TaskRunner,
     registrations: Registrations,
     workers: Workers,
-    isNative: boolean,
+    isLegacy: boolean,
   ) {
     this.workers = workers;
     this.tasks = tasks;
-    this.isNative = isNative;
+    this.isLegacy = isLegacy;
     this.registrations = registrations;
   }
 
@@ -68,7 +73,7 @@ export class TransientGroup {
 
   private async add(site: TaskProcess): Promise<void> {
     if (!this.workers.has(site)) return;
-    const durability = this.isNative && this.tasks.chance.chance(0.5) ? "memory" : "fsync";
+    const durability = !this.isLegacy && this.tasks.chance.chance(0.5) ? "memory" : "fsync";
     await site.fleet.addConsensusGroup(TRANSIENT_GROUP, 3, { module: guestsModule, durability });
     this.registrations.opened(site.owner, numberAt(site));
   }
@@ -84,7 +89,10 @@ export class TransientGroup {
 
   private async query({ fleet }: TaskProcess): Promise<void> {
     const judge = this.registrations.beginQuery("");
-    judge((await fleet.query(TRANSIENT_GROUP, null)) as Ids);
+    const ids = (await fleet.query(TRANSIENT_GROUP, null)) as Ids;
+    const repeated = ids.find((id, at) => ids.indexOf(id) < at);
+    if (repeated !== undefined) throw new Error(`${repeated} took effect 2 times`);
+    judge(ids);
   }
 }
 

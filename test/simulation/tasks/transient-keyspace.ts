@@ -32,7 +32,6 @@ export class TransientKeyspace {
   private readonly tasks: TaskRunner;
   private readonly registrations: Registrations;
   private readonly workers: Workers;
-  private readonly isNative: boolean;
   private readonly handles = new WeakMap<object, Passing>();
   /** The last watch's resume token, and the registration it saw. */
   private left = { token: "", number: 0 };
@@ -43,10 +42,8 @@ export class TransientKeyspace {
     tasks: TaskRunner,
     registrations: Registrations,
     workers: Workers,
-    isNative: boolean,
   ) {
     this.workers = workers;
-    this.isNative = isNative;
     this.time = time;
     this.tasks = tasks;
     this.registrations = registrations;
@@ -78,7 +75,7 @@ export class TransientKeyspace {
       this.task("query", 100, (site) => this.query(site)),
       this.task("walk", 500, (site) => this.walk(site)),
       this.task("command on all keys", 1_000, (site) => this.sweep(site)),
-      ...(this.isNative ? [this.task("watch", 300, (site) => this.watch(site))] : []),
+      this.task("watch", 300, (site) => this.watch(site)),
     ];
   }
 
@@ -122,7 +119,7 @@ export class TransientKeyspace {
 
   private someOptions(): GroupOptions {
     const { chance } = this.tasks;
-    const durability = this.isNative && chance.chance(0.5) ? "memory" : "fsync";
+    const durability = chance.chance(0.5) ? "memory" : "fsync";
     // With three replicas, some voter nearly always has the module.
     return { durability, replicas: this.workers.areFew ? chance.pick([1, 1, 3])! : 3 };
   }
@@ -147,7 +144,7 @@ export class TransientKeyspace {
     const number = numberAt(site);
     const key = tasks.chance.pick([...KEYS, `${number}/own`])!;
     const id = `${number}/${++this.count}`;
-    const options = this.isNative && tasks.chance.chance(0.2) ? { id } : {};
+    const options = tasks.chance.chance(0.2) ? { id } : {};
     await registrations.command(key, id, () => this.at(site).command(key, id, options));
   }
 

@@ -6,7 +6,7 @@
  * may be lost, and without faults no call may fail.
  */
 import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
-import { Calls, idModule } from "../calls.ts";
+import { Calls } from "../calls.ts";
 import { allValues, useAll } from "../final-checks.ts";
 import { runIn } from "../harness.ts";
 import { checkBoundedTime } from "../invariants/bounded-time.ts";
@@ -64,7 +64,6 @@ class Turnover implements Service {
     this.purgeWindow = time.pick([PURGE_SOON_MS, PURGE_LATE_MS])!;
     this.oracle = new Oracle({
       ...{
-        module: idModule() as never,
         keys: this.keys,
         executions: new ExecutionChecker(() => 0),
       },

@@ -66,7 +66,7 @@ export class RandomWorkload {
   private count = 0;
 
   constructor(time: VirtualTime, seed: number) {
-    // Use a separate random stream: legacy runs do not have this workload.
+    // A separate random stream keeps these choices from changing the rest of the run.
     const chance = new VirtualTime(-seed);
     const isExpiring = chance.chance(0.4);
     this.time = time;

@@ -2,6 +2,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { FEED_UNAVAILABLE_MS, HASH_END } from "../../base/limits.ts";
+import { CONVERTING_GROUP, conversionError } from "../call.ts";
 import type { FeedBatch } from "./items.ts";
 import { Cursor, READ_RETRY_MS } from "./tail.ts";
 
@@ -39,7 +40,7 @@ interface Head {
  *
  * Heads are read again until they fit together, which a split or merge can prevent for a moment. If
  * a shard does not answer, the others' heads are kept instead, so that their writes can continue.
- * @throws `NO_LEADER`
+ * @throws `NO_LEADER`, or `SHARD_TRANSITION_TIMEOUT` if a legacy shard has not converted
  */
 export async function findStart(ports: StartPorts, held: readonly HeldRange[]): Promise<Cursor[]> {
   const kept = new Map<number, Head>();
@@ -61,6 +62,7 @@ export async function findStart(ports: StartPorts, held: readonly HeldRange[]): 
     const isWhole = parts.every(({ start }, at) => start === (parts[at - 1]?.end ?? 0));
     if (isWhole && parts.at(-1)?.end === HASH_END) return parts.map(({ cursor }) => cursor);
     if (deadline.isOver()) {
+      if (groups.includes(CONVERTING_GROUP)) throw conversionError({});
       const message = "some shards of the keyspace cannot be read; try again later";
       throw new RaftKVError("NO_LEADER", message);
     }

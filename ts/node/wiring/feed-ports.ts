@@ -7,7 +7,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { DISK_WAIT_MS, FEED_WAIT_MS, HASH_END } from "../../base/limits.ts";
-import { type CallSettings, callError, OWN_CALL } from "../../calls/call.ts";
+import { type CallSettings, CONVERTING_GROUP, callError, OWN_CALL } from "../../calls/call.ts";
 import type { CallOrder } from "../../calls/transactions/call-order.ts";
 import type { EntryNotification } from "../../calls/watch/entry-notification.ts";
 import { FeedBatch, type FeedPage, readPage } from "../../calls/watch/items.ts";
@@ -15,8 +15,9 @@ import type { HeldRange } from "../../calls/watch/start.ts";
 import { Tails } from "../../calls/watch/tails.ts";
 import type { FeedPorts } from "../../calls/watch/watch.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { routedShards } from "../../cluster/groups/availability.ts";
 import { groupById, isGroupDeleted } from "../../cluster/placement/state.ts";
-import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
+import { EncodedResult } from "../../replica/machine/machine.ts";
 import { readPresent } from "../../shard/leader/read/reads.ts";
 import {
   type FeedReply,
@@ -155,7 +156,7 @@ class NodeFeeds {
   }
 
   private groups(keyspace: string, hash = 0): readonly number[] {
-    const { shards } = this.entry(keyspace);
+    const shards = routedShards(this.entry(keyspace));
     const groups = shards.map(({ group }) => group);
     const owner = shards.findIndex(({ end }) => hash < end);
     return owner > 0 ? [...groups.slice(owner), ...groups.slice(0, owner)] : groups;
@@ -225,7 +226,7 @@ class NodeFeeds {
     notification?: EntryNotification,
   ): Promise<LeaderReply> {
     const { fleet, reads } = this.core;
-    if (isGroupDeleted(fleet, group)) return undefined;
+    if (group === CONVERTING_GROUP || isGroupDeleted(fleet, group)) return undefined;
     const request = encodeValue(read);
     const once = async () => {
       const until = reads.clock.now() + READ_CALL.timeout;
@@ -243,12 +244,6 @@ class NodeFeeds {
     ).catch(() => null);
     const mismatch = this.core.feed?.mismatch;
     if (mismatch !== undefined) throw mismatch;
-    if (result instanceof Refusal && result.code === "REJECTED") {
-      const message =
-        "this keyspace uses the legacy format and cannot be watched yet. It migrates automatically " +
-        "once a node has opened it";
-      throw new RaftKVError("SHARD_BUSY", message);
-    }
     if (!(result instanceof EncodedResult)) return undefined;
     const reply = decodeValue(result.bytes) as FeedReply;
     if (notification !== undefined) notification.isPromised = reply.tells === true;

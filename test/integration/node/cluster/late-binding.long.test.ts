@@ -7,7 +7,7 @@ import type { NodeOptions, RaftKVNode } from "../../../../ts/index.ts";
 import { startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
+import { setLegacyGroups } from "../support/legacy-groups.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { fleetOf, groupsOf, sumModule, waitForPlacement } from "../support/placement.ts";
@@ -213,8 +213,8 @@ it("adding an existing group does not wait for more nodes", async () => {
 });
 
 it("a new legacy group does not rely on a node without the code for its majority", async () => {
-  setLegacyShards(true);
-  onTestFinished(() => setLegacyShards(false));
+  setLegacyGroups(true);
+  onTestFinished(() => setLegacyGroups(false));
   const nodes = await cluster(3);
   const [first, second] = nodes;
   await waitForPlacement(nodes);

@@ -2,11 +2,11 @@
 import { afterEach, expect, it } from "vitest";
 import type { RaftKVNode } from "../../../../ts/index.ts";
 import { startCluster } from "../support/cluster.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
+import { setLegacyGroups } from "../support/legacy-groups.ts";
 import { mapModule, registerModule } from "../support/modules.ts";
 import { eventually } from "../support/waiting.ts";
 
-afterEach(() => setLegacyShards(false));
+afterEach(() => setLegacyGroups(false));
 
 it("queries and commands work as soon as another node has registered the keyspace", async () => {
   const { nodes } = await startCluster(3);
@@ -35,12 +35,12 @@ it.each([
   ["has fewer replicas than it could", true],
   ["only one node can serve", false],
 ])("status reports a group that %s because its code is missing", async (_what, isLegacy) => {
-  setLegacyShards(isLegacy);
+  setLegacyGroups(isLegacy);
   const { nodes } = await startCluster(3);
   await Promise.all(nodes.map(({ kv }) => kv.init()));
   const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
   await first.kv.openKeyspace("kv", mapModule, null, { maxShards: 1 });
-  await first.fleet.addConsensusGroup("register", 2, { module: registerModule });
+  await first.fleet.addConsensusGroup("register", isLegacy ? 3 : 2, { module: registerModule });
   await first.fleet.addConsensusGroup("alone", 1, { module: registerModule });
   const problems = async () => (await third.fleet.admin.status()).problems;
   const name = await first.fleet.nodeName();
@@ -56,9 +56,9 @@ it.each([
   await second.kv.bindKeyspace("kv", mapModule);
   if (isLegacy) {
     await eventually("the remaining problem", async () =>
-      /^only 2 nodes have the code of keyspace kv: /.test((await problems()).join()),
+      /^only 2 nodes have the code of consensus group register: /.test((await problems()).join()),
     );
-    await third.kv.bindKeyspace("kv", mapModule);
+    await third.fleet.bindGroupModule("register", registerModule);
   }
   await eventually("no problem", async () => (await problems()).length === 0);
 });

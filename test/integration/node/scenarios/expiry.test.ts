@@ -1,11 +1,10 @@
 /** Expiry (TTL) on real nodes. An expired value is never read, whichever node leads. */
 import { join } from "node:path";
-import { afterEach, expect, it } from "vitest";
+import { expect, it } from "vitest";
 import { defineValue, type LeaderHook, type RaftOptions } from "../../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
 import { scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
@@ -65,10 +64,6 @@ async function countOf({ kv }: TestNode): Promise<number[]> {
     shards.reduce((sum, { size }) => sum + size, 0),
   ];
 }
-
-afterEach(() => {
-  setLegacyShards(false);
-});
 
 it("values expire for all readers at once through failover, a full restart, splits and merges", async () => {
   const expired: string[] = [];
@@ -251,21 +246,4 @@ it("values evicted to disk expire too", async () => {
     async () => (await countOf(node))[0] === 3_001,
   );
   expect((await keysOf(node)).length).toBe(3_001);
-});
-
-it("a legacy keyspace ignores TTLs and warns once", async () => {
-  setLegacyShards(true);
-  const warnings: string[] = [];
-  const start = (node: TestNode) => {
-    node.kv.events.on("warning", ({ code, message }) => warnings.push(`${code}: ${message}`));
-    return opening()(node);
-  };
-  await using cluster = await createTestCluster({ nodes: 1, start });
-  const [node] = cluster.nodes as [TestNode];
-  for (const key of ["a", "b"]) await set(node, key, { text: "1", ttl: MINUTE_MS });
-  cluster.advanceTime(MINUTE_MS);
-  expect(await get(node, "a")).toBe("1");
-  expect(warnings).toEqual([
-    expect.stringMatching(/^INVALID_MODULE: .* "texts" uses the legacy format: TTLs .* migrates/),
-  ]);
 });

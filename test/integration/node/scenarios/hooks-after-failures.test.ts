@@ -2,7 +2,7 @@
 import { afterEach, expect, it } from "vitest";
 import type { DataHook, LeaderHook } from "../../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
+import { setLegacyGroups } from "../support/legacy-groups.ts";
 import { counterModule } from "../support/modules.ts";
 import { sumModule } from "../support/placement.ts";
 import { eventually, sleep } from "../support/waiting.ts";
@@ -12,20 +12,20 @@ const ROUNDS = 6;
 const KEYS = 20;
 
 afterEach(() => {
-  setLegacyShards(false);
+  setLegacyGroups(false);
 });
 
 for (const [format, isLegacy] of [
   ["legacy", true],
   ["native", false],
 ] as const) {
-  // With legacy shards, a busy node that is killed can lose the hook calls of its last commands.
+  // With a legacy group, a busy node that is killed can lose the hook calls of its last commands.
   const options = { timeout: 60_000, retry: isLegacy ? 2 : 0 };
   it(
-    `hooks of ${format} shards are called for every applied command although leaders die`,
+    `hooks of shards and ${format} groups are called for every applied command although leaders die`,
     options,
     async () => {
-      setLegacyShards(isLegacy);
+      setLegacyGroups(isLegacy);
       const delivered = new Set<string>();
       const ofKeys: LeaderHook<number, unknown, "add" | "remove", number, "get", number> = {
         onCommandCommitted: (_before, _size, key, _arg, _ret, after) =>

@@ -2,7 +2,7 @@
 import { expect, it } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
+import { setLegacyGroups } from "../support/legacy-groups.ts";
 import { counterModule, registerModule } from "../support/modules.ts";
 import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
 
@@ -130,7 +130,7 @@ it("a command is applied once when all nodes send its id concurrently and after 
   }
 });
 
-it("invalid ids are rejected, as are ids on queries, all-keys commands and legacy shards", async () => {
+it("invalid ids are rejected, as are ids on queries, all-keys commands and legacy groups", async () => {
   const { node, accounts } = await opened(":memory:");
   const wrong = [{ id: "" }, { id: "x".repeat(256) }, { id: 7 }, { id: null }] as { id: string }[];
   for (const options of wrong) {
@@ -140,13 +140,9 @@ it("invalid ids are rejected, as are ids on queries, all-keys commands and legac
   expect(await codeOf(asked)).toBe("INVALID_OPTION, not applied");
   const all = accounts.commandOnAllKeys(1, { id: "1" } as object);
   expect(await codeOf(all)).toBe("INVALID_OPTION, not applied");
-  setLegacyShards(true);
-  const early = await node.kv.openKeyspace("early", counterModule, null, POLICY);
-  expect(await early.command("a", "add")).toBe(1);
-  expect(await codeOf(early.command("a", "add", { id: "1" }))).toBe("INVALID_ID, not applied");
-  expect(await early.query("a", "get")).toBe(1);
+  setLegacyGroups(true);
   await node.fleet.addConsensusGroup("register", 1, { module: registerModule });
   const write = node.fleet.command("register", { write: 1 }, { id: "1" });
   expect(await codeOf(write)).toBe("INVALID_ID, not applied");
-  setLegacyShards(false);
+  setLegacyGroups(false);
 });

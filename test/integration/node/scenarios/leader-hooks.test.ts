@@ -4,15 +4,15 @@
  */
 import { afterEach, expect, it } from "vitest";
 import type { LeaderHook, RaftKVError } from "../../../../ts/index.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
+import { setLegacyGroups } from "../support/legacy-groups.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
-import { breakGroup } from "../support/placement.ts";
+import { breakGroup, sumModule } from "../support/placement.ts";
 import { failOnUnhandledErrors } from "../support/unhandled.ts";
 import { eventually } from "../support/waiting.ts";
 
 failOnUnhandledErrors();
-afterEach(() => setLegacyShards(false));
+afterEach(() => setLegacyGroups(false));
 
 type CounterHook = LeaderHook<number, unknown, "add" | "remove", number, "get", number>;
 
@@ -169,15 +169,15 @@ it("the hook is not called again for commands replayed after a restart", async (
   ]);
 });
 
-it("the hook is not called again when a stopped legacy shard replays its log", async () => {
-  setLegacyShards(true);
+it("the hook is not called again when a stopped legacy group replays its log", async () => {
+  setLegacyGroups(true);
   const node = await openNode({ dataDir: scratchDirectory() });
-  const { calls, hook } = recorder();
-  const policy = { maxShards: 1 };
-  const counters = await node.kv.openKeyspace("again", counterModule, hook, policy);
-  for (let at = 0; at < 20; at++) await counters.command("k", "add");
+  const calls: unknown[][] = [];
+  const hook = { onCommandCommitted: (...args: unknown[]) => void calls.push(args) };
+  await node.fleet.addConsensusGroup("again", 1, { module: sumModule, hook });
+  for (let at = 0; at < 20; at++) await node.fleet.command("again", "add");
   calls.length = 0;
-  await breakGroup(node, "again_0");
-  expect(await counters.command("k", "add", { retry: 20, retryInterval: 100 })).toBe(21);
-  expect(calls).toEqual([["committed", 20, 1, "k", "add", 21, 21, 1]]);
+  await breakGroup(node, "again");
+  expect(await node.fleet.command("again", "add", { retry: 20, retryInterval: 100 })).toBe(21);
+  expect(calls).toEqual([[20, "add", 21, 21]]);
 });

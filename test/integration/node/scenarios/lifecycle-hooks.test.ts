@@ -7,7 +7,7 @@ import type { DataHook, LeaderHook, RaftKVError, RaftKVNode } from "../../../../
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { QUICK_CLUSTER, startCluster, waitForActiveNodes } from "../support/cluster.ts";
 import { replicaOf } from "../support/internals.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
+import { setLegacyGroups } from "../support/legacy-groups.ts";
 import { counterModule } from "../support/modules.ts";
 import { newNode, openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
 import { sumModule, waitForPlacement } from "../support/placement.ts";
@@ -51,12 +51,12 @@ function sorted(calls: readonly unknown[][]): string[] {
 describe.each([
   ["legacy", true],
   ["native", false],
-])("lifecycle hooks of %s shards", (_format, isLegacy) => {
+])("lifecycle hooks of shards and %s groups", (_format, isLegacy) => {
   beforeEach(() => {
-    setLegacyShards(isLegacy);
+    setLegacyGroups(isLegacy);
   });
   afterEach(() => {
-    setLegacyShards(false);
+    setLegacyGroups(false);
   });
 
   it("onElected is called before any command hook", async () => {

@@ -1,5 +1,5 @@
 /** Commands and watches that are in flight when their keyspace is removed. */
-import { expect, it, onTestFinished, vi } from "vitest";
+import { expect, it, vi } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
 import { LocalKeyspace } from "../../../../ts/node/keyspaces/local-keyspace.ts";
 import { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
@@ -8,7 +8,6 @@ import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/i
 import { expectCode } from "../support/errors.ts";
 import { bypassFastPath } from "../support/fast-path.ts";
 import { coreOf } from "../support/internals.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually, sleep } from "../support/waiting.ts";
@@ -198,9 +197,6 @@ it.each(["stays open", "is resumed"])(
 );
 
 it("a shard opened while awaiting removal leaks no keys into the re-registered keyspace", async () => {
-  // Legacy shards keep all their keys in the cache.
-  setLegacyShards(true);
-  onTestFinished(() => setLegacyShards(false));
   const { removeGroup } = NodeWorkflowPorts.prototype;
   using _ = vi.spyOn(NodeWorkflowPorts.prototype, "removeGroup").mockImplementation(function (
     this: NodeWorkflowPorts,

@@ -1,14 +1,11 @@
 /** Rebinding a keyspace's code on an active node. The latest binding wins. */
-import { afterEach, expect, it } from "vitest";
-import type { LeaderHook, RaftKVError, ValuePerKey } from "../../../../ts/index.ts";
+import { expect, it } from "vitest";
+import type { LeaderHook, ValuePerKey } from "../../../../ts/index.ts";
 import { expectCode } from "../support/errors.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
 import { openNode } from "../support/nodes.ts";
 import { failOnUnhandledErrors } from "../support/unhandled.ts";
-import { eventually } from "../support/waiting.ts";
 
 failOnUnhandledErrors();
-afterEach(() => setLegacyShards(false));
 const policy = { maxShards: 1 };
 
 type Names = ValuePerKey<string, string, "write", string, "read", string>;
@@ -89,17 +86,13 @@ it("an all-keys command finishes with the code that started it", async () => {
   for (const key of keys) expect(await keyspace.query(key, "read")).toBe("new reads old");
 });
 
-it("rebinding with checkDeterminism enables the check", async () => {
-  setLegacyShards(true);
+it("checkDeterminism is accepted as a boolean, and has no effect", async () => {
   const { kv } = await openNode();
-  const warnings: RaftKVError[] = [];
-  kv.events.on("warning", (warning) => warnings.push(warning));
   let calls = 0;
-  const impure: Names = { ...named("impure"), command: () => [`${calls++}`, 1, "value", 1] };
-  const keyspace = await kv.openKeyspace("k", impure, null, policy);
-  await keyspace.command("key", "write");
-  expect(warnings).toEqual([]);
-  await kv.openKeyspace("k", impure, null, policy, { checkDeterminism: true });
-  await keyspace.command("key", "write");
-  await eventually("the warning", () => warnings[0]?.code === "NOT_DETERMINISTIC");
+  const impure: Names = { ...named("impure"), command: () => [`${++calls}`, 1, "value", 1] };
+  const keyspace = await kv.openKeyspace("k", impure, null, policy, { checkDeterminism: true });
+  expect([await keyspace.command("key", "write"), calls]).toEqual(["1", 1]);
+  const wrong = { checkDeterminism: "yes" as never };
+  await expectCode(() => kv.openKeyspace("x", impure, null, policy, wrong), "INVALID_OPTION");
+  await expectCode(() => kv.bindKeyspace("x", impure, null, wrong), "INVALID_OPTION");
 });

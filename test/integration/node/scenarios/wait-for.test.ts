@@ -1,13 +1,12 @@
 /** `waitFor` resolves as soon as its key changes, even if the key has moved meanwhile. */
 import { getEventListeners } from "node:events";
 import { expect, it, onTestFinished, vi } from "vitest";
-import { WaitRound } from "../../../../ts/calls/read/wait-for.ts";
+import { ChangeNotifications, WaitRound } from "../../../../ts/calls/read/wait-for.ts";
 import type { Keyspace, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
 import { openCache, openLocks, openQueue } from "../../../../ts/parts/index.ts";
 import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
-import { setLegacyShards } from "../support/legacy-shards.ts";
 import { openNode } from "../support/nodes.ts";
 import { failOnUnhandledErrors } from "../support/unhandled.ts";
 import { eventually } from "../support/waiting.ts";
@@ -127,9 +126,8 @@ it("waitFor notices that a value has expired", async () => {
   await waitThrough([keyspace], ["a"], undefined, () => keyspace.command("a", { set: 1, ttl: 50 }));
 });
 
-it("waitFor polls a legacy shard, which sends no notifications", async () => {
-  setLegacyShards(true);
-  onTestFinished(() => setLegacyShards(false));
+it("waitFor polls if no notification arrives", async () => {
+  using _ = vi.spyOn(ChangeNotifications.prototype, "listen").mockReturnValue(() => undefined);
   const keyspace = await open(await openNode());
   await waitThrough([keyspace], ["a"], 1, () => keyspace.command("a", { set: 1 }));
 });

@@ -12,7 +12,7 @@ import { argument, counterModule, QUICK } from "./modules.mjs";
 
 const { directory, clients, keys, ballastBytes, moving, mode, ...rest } = JSON.parse(argument(0));
 const { purgedMegabytes = 0, pauseMilliseconds = 1 } = rest;
-const { keysPerShard = 1_000_000, tellsShards = false } = rest;
+const { keysPerShard = 1_000_000 } = rest;
 
 const FEW = { maxShards: 16, maxKeysPerShard: keysPerShard };
 const MANY = { maxShards: 16, maxKeysPerShard: 3 };
@@ -77,7 +77,6 @@ if (mode === "check") {
   await node.close();
 } else {
   if (moving) void move();
-  if (tellsShards) void tellShards();
   for (let client = 0; client < clients; client++) void count(client);
 }
 
@@ -103,14 +102,6 @@ async function purge() {
 function finishedSnapshots() {
   const names = readdirSync(join(directory, "snapshots"));
   return names.filter((name) => name.endsWith(".snapshot")).join();
-}
-
-async function tellShards() {
-  for (let known = ""; ; await sleep(2)) {
-    const names = await node.kv.reduceKeyspaceShardNames("kv", "", (name, all) => `${all} ${name}`);
-    if (names !== known) say(`s${names}\n`);
-    known = names;
-  }
 }
 
 async function move() {

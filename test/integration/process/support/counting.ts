@@ -8,8 +8,6 @@ export interface CountingLoad {
   readonly moving: boolean;
   /** The split threshold. By default, shards do not split. */
   readonly keysPerShard?: number;
-  /** Whether to print the shard names when they change. */
-  readonly tellsShards?: boolean;
   /** The log grows by more than the 8 MiB after which a snapshot is due. */
   readonly snapshots?: boolean;
   /** How much log to compact just before the load starts. */
