@@ -1,7 +1,7 @@
 /** Builds cluster views from the local fleet and directory state and from node reports. */
 
 import { TOP_SHARDS_MAX } from "../base/limits.ts";
-import { isAutomatic, loadRatio } from "../base/policy.ts";
+import { isAutomatic, loadRatio, withoutKind } from "../base/policy.ts";
 import { VERSION } from "../base/version.ts";
 import {
   type DirectoryShard,
@@ -212,7 +212,8 @@ export function keyspaceViews(directory: DirectoryState): KeyspaceView[] {
   const views = [...directory.keyspaces.values()].map(({ name, policy, settings, shards }) => {
     const sum = (of: "keys" | "size" | "load") =>
       shards.reduce((total, { statistics }) => total + (statistics?.[of] ?? 0), 0);
-    const set = Object.entries(policy).filter(([, value]) => value !== undefined);
+    // Backups and the CLI of 0.4.0 read this.
+    const set = Object.entries(withoutKind(policy)).filter(([, value]) => value !== undefined);
     return {
       name,
       shards: shards.length,

@@ -5,6 +5,8 @@ import { nearestName } from "./suggestions.ts";
 
 /** A complete policy as plain data, as stored in the directory. */
 export interface SplitMergePolicyFields {
+  /** Set if shards split and merge by measured bytes and CPU time, instead of thresholds. */
+  readonly kind?: "automatic" | undefined;
   /** Splitting stops at this many shards. */
   readonly maxShards: number;
   /** Merging stops at this many shards. */
@@ -23,6 +25,8 @@ export interface SplitMergePolicyFields {
 
 /** A policy as input. Omitted fields take their defaults, and a `null` threshold is unset. */
 export interface SplitMergePolicyInput {
+  /** Selects the automatic policy, unless a threshold is set. */
+  readonly kind?: "automatic" | undefined;
   readonly maxShards: number;
   /** Default 1. */
   readonly minShards?: number | undefined;
@@ -43,6 +47,7 @@ export interface ShardCounts {
 }
 
 const FIELD_NAMES = [
+  "kind",
   "maxShards",
   "minShards",
   "maxKeysPerShard",
@@ -52,21 +57,34 @@ const FIELD_NAMES = [
   "mergeThresholdRatio",
 ] as const satisfies readonly (keyof SplitMergePolicyFields)[];
 
-/**
- * The stored form of the automatic policy. It is an ordinary policy, so older releases, clients and
- * backups carry it unchanged, and any `setPolicy` replaces it. These values must never change.
- *
- * The key limit is a prime that nobody would choose. Shards split by their bytes long before they
- * reach it, so it takes effect only under an older release. The ratio leaves all merges to
- * `cluster/planner/`.
- */
+/** The default policy. */
 export const AUTOMATIC_POLICY: SplitMergePolicyFields = Object.freeze({
+  kind: "automatic",
   maxShards: 1_024,
   minShards: 1,
-  maxKeysPerShard: 4_194_301,
   loadPerQueryToMissingKey: 0,
   mergeThresholdRatio: 0,
 });
+
+/** The feature level from which the directory stores `kind`. */
+export const POLICY_KIND_LEVEL = 4;
+/** 0.4.0 has no `kind`. It marks the automatic policy with this as its only threshold. */
+const AUTOMATIC_KEYS_IN_0_4 = 4_194_301;
+
+/** A policy as 0.4.0 reads it, in numbers only. `SplitMergePolicy` decodes this form. */
+export function withoutKind(policy: SplitMergePolicyFields): Omit<SplitMergePolicyFields, "kind"> {
+  if (policy.kind === undefined) return policy;
+  const { maxShards, minShards, loadPerQueryToMissingKey } = policy;
+  // The order of the fields is part of the directory's checksum.
+  const maxKeysPerShard = AUTOMATIC_KEYS_IN_0_4;
+  return {
+    maxShards,
+    minShards,
+    maxKeysPerShard,
+    loadPerQueryToMissingKey,
+    mergeThresholdRatio: 0,
+  };
+}
 
 const FORMER_DEFAULT: SplitMergePolicyFields = {
   maxShards: 64,
@@ -76,12 +94,15 @@ const FORMER_DEFAULT: SplitMergePolicyFields = {
   mergeThresholdRatio: 0.5,
 };
 
-/** Whether these fields, from any source, are those of the automatic policy. */
-export function isAutomatic(policy: Partial<SplitMergePolicyFields>): boolean {
-  return hasFields(policy, AUTOMATIC_POLICY);
+/** Whether these fields, as stored or sent by any release, are those of the automatic policy. */
+export function isAutomatic(policy: Partial<SplitMergePolicyInput>): boolean {
+  const { kind, maxKeysPerShard: keys, mergeThresholdRatio } = policy;
+  if ((policy.maxSizePerShard ?? policy.maxLoadPerShard) != null) return false;
+  if (keys == null) return kind === "automatic";
+  return keys === AUTOMATIC_KEYS_IN_0_4 && Object.is(mergeThresholdRatio, 0);
 }
 
-/** Whether older releases gave this policy to parts, or to queues, that were opened without one. */
+/** Whether releases up to 0.3.0 gave this policy to parts or queues that were opened without one. */
 export function isFormerDefault(policy: SplitMergePolicyFields): boolean {
   const ofQueues = { ...FORMER_DEFAULT, maxSizePerShard: 200_000 };
   return hasFields(policy, FORMER_DEFAULT) || hasFields(policy, ofQueues);
@@ -106,11 +127,12 @@ function hasFields(policy: Partial<SplitMergePolicyFields>, of: SplitMergePolicy
 export class SplitMergePolicy implements SplitMergePolicyFields {
   /**
    * The default policy. It splits and merges by measured bytes and CPU time, and keeps leaders on
-   * one member until that member is busy. Its fields only identify it: a copy with any of them
-   * changed is an ordinary policy.
+   * one member until that member is busy. A copy with another `maxShards` or `minShards` stays
+   * automatic; one that sets a threshold does not.
    */
   static readonly automatic: SplitMergePolicy = new SplitMergePolicy(AUTOMATIC_POLICY);
 
+  readonly kind: "automatic" | undefined;
   readonly maxShards: number;
   readonly minShards: number;
   readonly maxKeysPerShard: number | undefined;
@@ -128,6 +150,8 @@ export class SplitMergePolicy implements SplitMergePolicyFields {
     } catch {
       problem = "the policy's fields cannot be read";
     }
+    this.kind = isAutomatic(given) ? "automatic" : undefined;
+    if (this.kind !== undefined) given.maxKeysPerShard = undefined;
     // Invalid values are kept so that they can be reported.
     this.maxShards = given.maxShards as number;
     this.minShards = valueOr(given.minShards, 1);
@@ -136,7 +160,8 @@ export class SplitMergePolicy implements SplitMergePolicyFields {
     this.maxLoadPerShard = (given.maxLoadPerShard ?? undefined) as number | undefined;
     this.loadPerQueryToMissingKey = valueOr(given.loadPerQueryToMissingKey, 0);
     this.mergeThresholdRatio = valueOr(given.mergeThresholdRatio, 0.5);
-    this.#problem = problem ?? problemOfNames(given) ?? problemOfFields(this);
+    this.#problem =
+      problem ?? problemOfNames(given) ?? problemOfKind(given.kind) ?? problemOfFields(this);
     Object.freeze(this);
   }
 
@@ -170,12 +195,12 @@ export class SplitMergePolicy implements SplitMergePolicyFields {
   }
 
   /**
-   * Recognizes the default policy.
+   * Recognizes the automatic policy.
    *
-   * @returns Whether this policy equals {@link SplitMergePolicy.automatic}.
+   * @returns Whether this is {@link SplitMergePolicy.automatic}, or a copy without a threshold.
    */
   isAutomatic(): boolean {
-    return isAutomatic(this);
+    return this.kind === "automatic";
   }
 
   /**
@@ -186,6 +211,7 @@ export class SplitMergePolicy implements SplitMergePolicyFields {
   fields(): SplitMergePolicyFields {
     const { maxKeysPerShard, maxSizePerShard, maxLoadPerShard } = this;
     return {
+      ...(this.kind && { kind: this.kind }),
       maxShards: this.maxShards,
       minShards: this.minShards,
       ...(maxKeysPerShard === undefined ? {} : { maxKeysPerShard }),
@@ -245,6 +271,10 @@ function problemOfNames(given: object): string | null {
     return `there is no field ${JSON.stringify(name.slice(0, 60))}. ${hint}`;
   }
   return null;
+}
+
+function problemOfKind(kind: unknown): string | null {
+  return kind === undefined || kind === "automatic" ? null : 'kind has to be "automatic", or unset';
 }
 
 function problemOfFields(policy: SplitMergePolicyFields): string | null {

@@ -1,6 +1,8 @@
 /** The default policy of parts and keyspaces, and its adoption by those of older releases. */
 import { expect, onTestFinished, test, vi } from "vitest";
+import { POLICY_KIND_LEVEL, withoutKind } from "../../../ts/base/policy.ts";
 import { connect, type RaftKVNode, SplitMergePolicy } from "../../../ts/index.ts";
+import type { LocalKeyspaces } from "../../../ts/node/keyspaces/local-keyspaces.ts";
 import { openCounters, openQueue } from "../../../ts/parts/index.ts";
 import { PART_MODULES } from "../../../ts/parts/modules.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
@@ -36,6 +38,26 @@ test("parts and keyspaces without a policy are automatic, and can leave it and r
   await kv.setKeyspacePolicy("c", SplitMergePolicy.automatic);
   expect(await isAutomatic(node, "c")).toBe(true);
   expect(coreOf(node).features.isEnabled(2)).toBe(false);
+});
+
+test("the directory stores the kind once level 4 is enabled, and 0.4.0's readers never get it", async () => {
+  const [listen] = await freeAddresses(1);
+  const node = await openNode({ listen });
+  const client = await connect({ seeds: [listen!], logger: null });
+  onTestFinished(() => client.close());
+  const policy = new SplitMergePolicy({ ...SplitMergePolicy.automatic, maxShards: 8 });
+  await openCounters("before", { kv: client.kv, policy });
+  await coreOf(node).features.require(POLICY_KIND_LEVEL);
+  await openCounters("after", { kv: client.kv, policy });
+  const { directory } = coreOf(node).keyspaces as LocalKeyspaces;
+  const stored = (name: string) => directory?.keyspaces.get(name)?.policy;
+  const withNumber = withoutKind(policy.fields());
+  expect([stored("before"), stored("after")]).toEqual([withNumber, policy.fields()]);
+  const views = await node.fleet.admin.keyspaces();
+  expect(views.map((view) => view.policy)).toEqual([withNumber, withNumber]);
+  for (const { kv } of [node, client])
+    for (const name of ["before", "after"])
+      expect(await kv.getKeyspacePolicy(name)).toEqual(policy);
 });
 
 test("a backup carries the automatic policy", async () => {

@@ -5,6 +5,7 @@ import {
   policyProblem,
   SplitMergePolicy,
   type SplitMergePolicyInput,
+  withoutKind,
 } from "../../../ts/base/policy.ts";
 import { checkPolicy } from "../../../ts/config/options/checks.ts";
 
@@ -80,6 +81,7 @@ describe("a policy", () => {
     ["a ratio below 0", { maxShards: 1, mergeThresholdRatio: -0.1 }, /mergeThresholdRatio/],
     ["a ratio of null", { maxShards: 1, mergeThresholdRatio: null }, /mergeThresholdRatio/],
     ["a misspelt name", { maxShards: 1, maxKeyPerShard: 3 }, /"maxKeyPerShard".*maxKeysPerShard/],
+    ["an unknown kind", { maxShards: 1, kind: "auto" }, /kind has to be "automatic"/],
     ["an unknown name", { maxShards: 1, replicationFactor: 3 }, /The fields are/],
   ])("with %s is invalid and reports the problem", (_, fields, message) => {
     const policy = new SplitMergePolicy(fields as SplitMergePolicyInput);
@@ -95,6 +97,40 @@ describe("a policy", () => {
         }),
       );
     }
+  });
+});
+
+describe("the automatic policy", () => {
+  const { automatic } = SplitMergePolicy;
+  const IN_0_4 = {
+    maxShards: 1_024,
+    minShards: 1,
+    maxKeysPerShard: 4_194_301,
+    loadPerQueryToMissingKey: 0,
+    mergeThresholdRatio: 0,
+  };
+
+  test("stays automatic with other bounds, also in the form of 0.4.0", () => {
+    const copy = new SplitMergePolicy({ ...automatic, maxShards: 8, minShards: 2 });
+    expect(copy.fields()).toMatchObject({ kind: "automatic", maxShards: 8, minShards: 2 });
+    expect(new SplitMergePolicy(withoutKind(copy.fields()))).toEqual(copy);
+    expect(new SplitMergePolicy({ kind: "automatic", maxShards: 8 }).isAutomatic()).toBe(true);
+  });
+
+  test.each(["maxKeysPerShard", "maxSizePerShard", "maxLoadPerShard"])(
+    "becomes explicit with %s",
+    (threshold) => {
+      for (const original of [automatic, IN_0_4]) {
+        const copy = new SplitMergePolicy({ ...original, [threshold]: 5 });
+        expect(copy.isAutomatic()).toBe(false);
+        expect(copy.fields()).not.toHaveProperty("kind");
+      }
+    },
+  );
+
+  test("is read and written as 0.4.0 stores it", () => {
+    expect(new SplitMergePolicy(IN_0_4)).toEqual(automatic);
+    expect(Object.entries(withoutKind(automatic.fields()))).toEqual(Object.entries(IN_0_4));
   });
 });
 

@@ -1,7 +1,7 @@
 /** Selects the keyspace of an import. */
 
 import { RaftKVError } from "../../base/errors.ts";
-import { AUTOMATIC_POLICY } from "../../base/policy.ts";
+import { AUTOMATIC_POLICY, withoutKind } from "../../base/policy.ts";
 import { hintFor } from "../backup-file/common.ts";
 import {
   type ClusterDescription,
@@ -14,7 +14,7 @@ export const STORE_NAME = "store";
 
 /** The settings that `openStore()` gives a new store. */
 const NEW_STORE = {
-  policy: { ...AUTOMATIC_POLICY } as Record<string, number>,
+  policy: { ...withoutKind(AUTOMATIC_POLICY) } as Record<string, number>,
   replicas: 3,
   builtIn: { kind: "store", version: 1 },
   isHosted: true,

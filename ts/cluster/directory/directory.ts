@@ -2,7 +2,12 @@
  * The state machine of the group `RaftKV.Keyspaces`: policies, shards, statistics and workflows.
  */
 
-import { isValidPolicy, SplitMergePolicy } from "../../base/policy.ts";
+import {
+  isValidPolicy,
+  SplitMergePolicy,
+  type SplitMergePolicyFields,
+  withoutKind,
+} from "../../base/policy.ts";
 import type { DataModule } from "../../replica/machine/data-module.ts";
 import type {
   Deregister,
@@ -122,7 +127,7 @@ function register(state: DirectoryState, command: Register): Outcome {
   if (!isValidPolicy(command.policy)) {
     return refuse(state, "INVALID_POLICY", "the policy is not valid");
   }
-  const policy = SplitMergePolicy.from(command.policy).fields();
+  const policy = storedPolicy(command.policy);
   const number = state.nextKeyspace;
   const entry: KeyspaceEntry = { name, number, policy, settings, token, shards: [] };
   return [{ ok: true, number }, addKeyspace(state, entry, command, workflowToken)];
@@ -162,8 +167,13 @@ function setPolicy(state: DirectoryState, { name, policy }: SetPolicy): Outcome 
   const entry = state.keyspaces.get(name);
   if (!entry) return refuse(state, "NO_SUCH_KEYSPACE", `no keyspace ${name}`);
   if (!isValidPolicy(policy)) return refuse(state, "INVALID_POLICY", "the policy is not valid");
+  return [{ ok: true }, withKeyspace(state, { ...entry, policy: storedPolicy(policy) })];
+}
+
+/** Keeps the command's form, because a replica that runs 0.4.0 does. */
+function storedPolicy(policy: SplitMergePolicyFields): SplitMergePolicyFields {
   const fields = SplitMergePolicy.from(policy).fields();
-  return [{ ok: true }, withKeyspace(state, { ...entry, policy: fields })];
+  return policy.kind === undefined ? withoutKind(fields) : fields;
 }
 
 function setKeyspaceOptions(state: DirectoryState, command: SetKeyspaceOptions): Outcome {

@@ -7,7 +7,7 @@
  * | 1 | 0.2.0 with directory format 7 | transactions and ordered keyspaces |
  * | 2 | 0.3.0 | feature levels, and jobs with values that are not JSON |
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
- * | 4 | 0.5.0 | levels that leave transactions off |
+ * | 4 | 0.5.0 | levels that leave transactions off, the directory's `convert` command, a policy's `kind` |
  *
  * Levels below the base level remain in stored fleet state: in logs, and for nodes that have been
  * down since an upgrade that stopped all nodes.
@@ -19,8 +19,6 @@ import type { FleetNode, FleetState } from "./state.ts";
 export const FIRST_FEATURE_LEVEL = 1;
 /** The level of 0.4.0, the oldest release that can share a cluster with this one. */
 export const BASE_FEATURE_LEVEL = 3;
-/** The level from which members report their load for the automatic policy. Never enabled for it. */
-export const AUTOMATIC_POLICY_LEVEL = 3;
 /** The level of this release. */
 export const FEATURE_LEVEL = 4;
 /** Up to this level, that of 0.4.0, enabling a level also enables transactions. Logs replay so. */

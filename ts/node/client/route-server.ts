@@ -3,6 +3,7 @@
 import { createHash } from "node:crypto";
 import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { withoutKind } from "../../base/policy.ts";
 import { callError } from "../../calls/call.ts";
 import { isEstablished } from "../../calls/read/reads.ts";
 import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
@@ -202,7 +203,8 @@ function fleetForClients(fleet: FleetState): FleetImage {
 function directoryForClients(directory: DirectoryState): DirectoryState {
   const keyspaces = Array.from(directory.keyspaces, ([name, entry]) => {
     const shards = entry.shards.map((shard) => ({ ...shard, statistics: null, lock: null }));
-    return [name, { ...entry, shards }] as const;
+    // A client may run 0.4.0.
+    return [name, { ...entry, policy: withoutKind(entry.policy), shards }] as const;
   });
   return { ...directory, keyspaces: new Map(keyspaces), workflows: new Map() };
 }

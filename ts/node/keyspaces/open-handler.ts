@@ -106,8 +106,7 @@ export class OpenHandler {
     if (request.options.ordered) await this.order(name, builtIn);
     // The members' application decides the policy of its own keyspaces.
     const mayDecide = builtIn !== undefined || entry.token === token;
-    if (request.knowsAutomatic && mayDecide)
-      await this.registry.adoption.opened(name, request.policy);
+    if (mayDecide) await this.registry.adoption.opened(name, checkPolicy(request.policy));
     return { number: entry.number };
   }
 
@@ -134,7 +133,8 @@ export class OpenHandler {
   }
 
   private async create(request: OpenRequest, builtIn: BuiltInId | undefined): Promise<void> {
-    const { name, policy, options, token } = request;
+    const { name, options, token } = request;
+    const policy = checkPolicy(request.policy);
     let creation = this.creating.get(name);
     if (creation === undefined) {
       if (policy.maxShards > SHARDS_MAX) {
@@ -234,7 +234,8 @@ function parseRequest(message: RpcMessage): OpenRequest {
     throw refusal("INVALID_ARGUMENT", "the request to open a keyspace is malformed");
   checkKeyspaceName(name);
   checkRaftOptions(options);
-  return { ...request, policy: checkPolicy(request.policy) };
+  checkPolicy(request.policy);
+  return request;
 }
 
 /** The labels that make every member bind a built-in module. */

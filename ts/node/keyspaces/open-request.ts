@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { pickOverrides } from "../../base/group-overrides.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
-import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import { type SplitMergePolicyFields, withoutKind } from "../../base/policy.ts";
 import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 
@@ -24,9 +24,10 @@ export type OpenRequest = {
   readonly mode: "open" | "register";
   readonly name: string;
   readonly module: ModuleIdentity;
+  /** Without its `kind`, which a member that runs 0.4.0 would reject. */
   readonly policy: SplitMergePolicyFields;
-  /** Older clients send their default policy as if the application had chosen it. */
-  readonly knowsAutomatic?: true;
+  /** Only 0.4.0 reads this. */
+  readonly knowsAutomatic: true;
   readonly options: StoredOptions;
   /** Lets a retry recognize the keyspace that an earlier attempt created. */
   readonly token: string;
@@ -55,7 +56,7 @@ export function openRequest(
       ...(kind !== undefined && { kind }),
       ...(builtInVersion !== undefined && { builtInVersion }),
     },
-    policy,
+    policy: withoutKind(policy),
     knowsAutomatic: true,
     options: {
       ...(replicas !== undefined && { replicas }),

@@ -1,11 +1,6 @@
 /** Moves keyspaces from the default policies of releases up to 0.3.0 to the automatic policy. */
 
-import {
-  AUTOMATIC_POLICY,
-  isAutomatic,
-  isFormerDefault,
-  type SplitMergePolicyFields,
-} from "../../base/policy.ts";
+import { isAutomatic, isFormerDefault, type SplitMergePolicyFields } from "../../base/policy.ts";
 import type { SetKeyspaceOptions, SetPolicy } from "../../cluster/directory/commands.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import type { Cancel, Clock } from "../../cluster/resharding/ports.ts";
@@ -76,7 +71,7 @@ export class PolicyAdoption {
     if (!mayAdopt(ports.entry(name))) return;
     if (!isAutomatic(policy)) await this.keep(name);
     else if (mayAdopt(await ports.latest(name)) && this.pending.get(name) === policy)
-      await ports.send({ type: "setPolicy", name, policy: AUTOMATIC_POLICY });
+      await ports.send({ type: "setPolicy", name, policy });
   }
 
   private async keep(name: string): Promise<void> {

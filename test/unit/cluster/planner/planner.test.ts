@@ -1,5 +1,6 @@
 /** The automatic policy under computed load: what it changes, and that it then stays still. */
 import { describe, expect, test } from "vitest";
+import { AUTOMATIC_POLICY } from "../../../../ts/base/policy.ts";
 import { SPREAD_AFTER_MS } from "../../../../ts/cluster/planner/planner.ts";
 import { POLICY } from "../directory/model.ts";
 import { Cluster, type Demand, MIB } from "./model.ts";
@@ -41,6 +42,15 @@ describe("stored bytes", () => {
     expect(cluster.directory.state.keyspaces.get("k")?.settings.decisions).toEqual(
       cluster.decisions,
     );
+  });
+
+  test("a copy of the policy keeps to its own bounds", async () => {
+    const [cluster, demand] = [new Cluster(), { bytes: 2_000 * MIB }];
+    cluster.open("k", demand, { ...AUTOMATIC_POLICY, minShards: 2, maxShards: 3 });
+    await cluster.run(A_WHILE);
+    expect(cluster.leaders()).toHaveLength(3);
+    demand.bytes = 0;
+    expect(await cluster.run(A_WHILE)).toEqual(["merge"]);
   });
 
   test("a large value splits its shard only once the other keys would half fill one", async () => {
