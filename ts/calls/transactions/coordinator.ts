@@ -22,13 +22,13 @@ import {
   withOutcome,
 } from "../call.ts";
 import type { CommandSender } from "../write/commands.ts";
+import { CommitBatches, type Committer } from "./batch-commit.ts";
 import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
 import { bytesOf, type Commit, inLockOrder, type PlannedKey } from "./plan.ts";
 import { Reservation } from "./reservation.ts";
+import { ReservedBatches } from "./reserved-batches.ts";
 import type { TransactionRouter } from "./router.ts";
-import { CommitBatches, type Committer } from "./shared-commit.ts";
 import type { TimeLimit } from "./time-limit.ts";
-import { Turns } from "./turns.ts";
 
 /** The coordinator's dependencies on its node. */
 export interface CoordinatorContext {
@@ -54,7 +54,7 @@ type Done = Extract<TransactionReply, { type: "done" }>;
 /** Runs attempts. Its death leaves only intents to recover, and reservations that expire. */
 export class Coordinator implements Committer {
   readonly commits: CommitBatches = new CommitBatches(this);
-  readonly turns: Turns = new Turns(this);
+  readonly reservedBatches: ReservedBatches = new ReservedBatches(this);
   readonly engine: NativeEngine;
   readonly client: CommandSender;
   private readonly context: CoordinatorContext;
@@ -84,7 +84,7 @@ export class Coordinator implements Committer {
     key: PlannedKey,
     operations: readonly Operation[],
     limit: TimeLimit,
-    turn?: Reservation,
+    reservation?: Reservation,
   ): Promise<PackedAnswer | null> {
     const target = targetOf([key]);
     const bytes = operations.reduce((sum, [, { length }]) => sum + length, key.bytes);
@@ -92,7 +92,8 @@ export class Coordinator implements Committer {
       const [shard] = this.shardsOf([key], limit) ?? [];
       const request = { type: "dryRun", keys: [key.toPlan(operations)] } as const;
       const sent =
-        shard && this.router.send(shard.group, { ...request, ...turn?.turnAt(shard.group) }, bytes);
+        shard &&
+        this.router.send(shard.group, { ...request, ...reservation?.fieldFor(shard.group) }, bytes);
       const reply = sent && (await limit.wait(sent, "not applied", target));
       if (reply?.type === "done" || reply?.type === "failed")
         key.read = reply.drafts?.[0] ?? key.read;
@@ -119,32 +120,32 @@ export class Coordinator implements Committer {
   ): Promise<Reservation | AttemptFailure> {
     const shards = this.shardsOf(inLockOrder(keys), limit);
     if (shards === null) return "unavailable";
-    const turn = new Reservation(this.router, this.uniqueNumber());
+    const reservation = new Reservation(this.router, this.uniqueNumber());
     let isComplete = false;
     try {
       for (const shard of shards) {
-        const reply = await this.reserveOn(shard, turn, limit);
-        if (reply.type === "rejected") return turn;
+        const reply = await this.reserveOn(shard, reservation, limit);
+        if (reply.type === "rejected") return reservation;
         if (reply.type !== "done") return this.failureOf(reply, shard.keys);
       }
       isComplete = true;
-      return turn;
+      return reservation;
     } finally {
-      if (!isComplete) turn.release();
+      if (!isComplete) reservation.release();
     }
   }
 
   private async reserveOn(
     { group, keys }: ShardKeys,
-    turn: Reservation,
+    reservation: Reservation,
     limit: TimeLimit,
   ): Promise<TransactionReply> {
     const plans = keys.map(({ key }) => [key, []] as const);
-    const message = { type: "reserve", keys: plans, ...turn.turnAt(group) } as const;
+    const message = { type: "reserve", keys: plans, ...reservation.fieldFor(group) } as const;
     const bytes = keys.reduce((sum, { keyBytes }) => sum + keyBytes, 0);
     for (;;) {
       const reply = await limit.wait(this.router.send(group, message, bytes));
-      turn.extend();
+      reservation.extend();
       if (reply.type !== "queued") return reply;
       limit.note("locked");
     }
@@ -167,14 +168,14 @@ export class Coordinator implements Committer {
   }
 
   /**
-   * Makes one attempt, which uses up `turn`. Returns `null` if it has committed, or else why it had
+   * Makes one attempt, which uses up `reservation`. Returns `null` if it has committed, or else why it had
    * no effect.
    * @throws The error of a failed operation, or of an attempt whose outcome is unknown.
    */
   async attempt(
     commit: Commit,
     limit: TimeLimit,
-    turn?: Reservation,
+    reservation?: Reservation,
   ): Promise<AttemptFailure | null> {
     let attempt: Attempt | undefined;
     try {
@@ -182,7 +183,7 @@ export class Coordinator implements Committer {
       const participants = this.shardsOf(inLockOrder(commit.keys), limit);
       const homeShard = participants?.pop();
       if (participants === null || homeShard === undefined) return "unavailable";
-      attempt = new Attempt(this.client, homeShard.keys.at(-1) as PlannedKey, commit, turn);
+      attempt = new Attempt(this.client, homeShard.keys.at(-1) as PlannedKey, commit, reservation);
       const ids = participants.filter(({ keys }) => keys[0]?.isId);
       const others = participants.slice(0, participants.length - ids.length);
       let failure = await this.prepareAll(attempt, others, limit);
@@ -192,7 +193,7 @@ export class Coordinator implements Committer {
       if (failure !== null || commit.mayDecide?.() === false) return failure ?? "locked";
       return await this.decide(attempt, homeShard.keys, limit);
     } finally {
-      turn?.release();
+      reservation?.release();
       if (attempt !== undefined) this.client.release(attempt.request);
       if (attempt?.mayCommit === false) this.abort(attempt);
     }
@@ -237,7 +238,7 @@ export class Coordinator implements Committer {
     shards: readonly ShardKeys[],
     limit: TimeLimit,
   ): Promise<AttemptFailure | null> {
-    const isOrdered = shards.length <= 1 || attempt.turn?.isHeld === false;
+    const isOrdered = shards.length <= 1 || attempt.reservation?.isHeld === false;
     for (const wave of isOrdered ? shards.map((shard) => [shard]) : [shards]) {
       const votes = wave.map((shard) => this.prepare(attempt, shard, isOrdered));
       const replies = await limit.wait(Promise.all(votes));
@@ -261,7 +262,7 @@ export class Coordinator implements Committer {
     attempt.votes.push({ route, hash, vote });
     const reply = await vote;
     if (reply.type !== "done") return reply;
-    attempt.turn?.extend();
+    attempt.reservation?.extend();
     attempt.participants.push([route, hash, reply.position as number]);
     distribute(reply, keys);
     return reply;
@@ -380,7 +381,7 @@ export class Coordinator implements Committer {
 class Attempt {
   readonly request: number;
   readonly home: Home;
-  readonly turn: Reservation | undefined;
+  readonly reservation: Reservation | undefined;
   private readonly isShared: boolean;
   /** The prepares that were sent. */
   readonly votes: { route: number; hash: number; vote: Promise<TransactionReply> }[] = [];
@@ -392,19 +393,19 @@ class Attempt {
     client: CommandSender,
     homeKey: PlannedKey,
     commit: Commit,
-    turn: Reservation | undefined,
+    reservation: Reservation | undefined,
   ) {
     this.home = [homeKey.route, homeKey.hash, client.stamps.now()];
     this.request = client.reserve();
-    this.turn = turn;
+    this.reservation = reservation;
     this.isShared = commit.isShared === true;
   }
 
   /** Completes a prepare or decision for a group. */
   withOptions(group: number, message: PrepareRequest | DecideRequest): KeyedRequest {
-    const { turn, isShared, request } = this;
-    if (turn === undefined && !isShared) return message;
-    return { ...message, isShared, ...turn?.turnAt(group, request) };
+    const { reservation, isShared, request } = this;
+    if (reservation === undefined && !isShared) return message;
+    return { ...message, isShared, ...reservation?.fieldFor(group, request) };
   }
 }
 

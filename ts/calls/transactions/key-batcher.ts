@@ -12,10 +12,10 @@ const STUCK_MS = 1_000;
 /** The size of arguments and drafts at which a batch is full. */
 export const BATCH_BYTES_MAX: number = 512 * 1024;
 
-/** Who waits. Only transactions of the same cohort meet, and most are in the empty one. */
+/** Who waits. Only transactions of the same `batchClass` meet, and most have the empty one. */
 interface Owner {
   readonly limit: TimeLimit;
-  readonly cohort: string;
+  readonly batchClass: string;
 }
 
 type Slot = number | string;
@@ -23,7 +23,7 @@ type Slot = number | string;
 /** A transaction that waits for a batch. */
 export interface Batched {
   readonly keys: readonly PlannedKey[];
-  readonly contender: Owner;
+  readonly history: Owner;
   /** Whether its caller has stopped waiting. */
   readonly isWithdrawn: boolean;
   /** The size limit of a batch that starts with it. */
@@ -31,7 +31,7 @@ export interface Batched {
 }
 
 /** A batch in flight, and the transactions that wait for it. */
-interface Lane<T> {
+interface WaitQueue<T> {
   readonly number: number;
   readonly slots: Slot[];
   readonly limit: TimeLimit;
@@ -46,7 +46,7 @@ interface Lane<T> {
  */
 export class KeyBatcher<T extends Batched> {
   private readonly run: (batch: T[], limit: TimeLimit) => Promise<readonly T[]>;
-  private readonly lanes = new Map<Slot, Lane<T>>();
+  private readonly queues = new Map<Slot, WaitQueue<T>>();
   private opened = 0;
 
   /** `run` never rejects. It resolves to the transactions that it had no time for. */
@@ -54,17 +54,17 @@ export class KeyBatcher<T extends Batched> {
     this.run = run;
   }
 
-  isBusy(keys: readonly PlannedKey[], cohort = ""): boolean {
-    return keys.some((key) => this.lanes.has(slotOf(key, cohort)));
+  isBusy(keys: readonly PlannedKey[], batchClass = ""): boolean {
+    return keys.some((key) => this.queues.has(slotOf(key, batchClass)));
   }
 
   /** Adds a transaction to the next batch on its keys. On idle keys, that starts soon. */
   add(member: T): void {
     const busy = this.join(member);
-    const lane = busy ?? this.open(member.keys, member.contender);
-    this.follow(lane, [member]);
+    const queue = busy ?? this.open(member.keys, member.history);
+    this.follow(queue, [member]);
     // Losers arrive together, and would wait for a whole batch behind the first of them.
-    if (busy === undefined) scheduler.atTurnEnd(() => this.advance(lane));
+    if (busy === undefined) scheduler.atTurnEnd(() => this.advance(queue));
   }
 
   /** Marks idle keys as busy until `work` has settled. */
@@ -73,71 +73,71 @@ export class KeyBatcher<T extends Batched> {
     owner: Owner,
     work: Promise<Result>,
   ): Promise<Result> {
-    const lane = this.open(keys, owner);
+    const queue = this.open(keys, owner);
     try {
       return await work;
     } finally {
-      this.finish(lane, 1, []);
+      this.finish(queue, 1, []);
     }
   }
 
   /**
-   * Merges the keys' lanes into the oldest, so that nobody waits longer. Lanes that stayed apart
+   * Merges the keys' queues into the oldest, so that nobody waits longer. Queues that stayed apart
    * would compete for the same keys, with smaller batches each.
    */
-  private join({ keys, contender: { cohort } }: T): Lane<T> | undefined {
-    const found = new Set(keys.flatMap((key) => this.lanes.get(slotOf(key, cohort)) ?? []));
+  private join({ keys, history: { batchClass } }: T): WaitQueue<T> | undefined {
+    const found = new Set(keys.flatMap((key) => this.queues.get(slotOf(key, batchClass)) ?? []));
     const [oldest, ...others] = [...found].sort((a, b) => a.number - b.number);
     if (oldest === undefined) return undefined;
-    for (const lane of others) {
-      clearTimeout(lane.timer);
-      for (const slot of lane.slots.splice(0)) {
-        if (this.lanes.get(slot) !== lane) continue;
-        this.lanes.set(slot, oldest);
+    for (const queue of others) {
+      clearTimeout(queue.timer);
+      for (const slot of queue.slots.splice(0)) {
+        if (this.queues.get(slot) !== queue) continue;
+        this.queues.set(slot, oldest);
         oldest.slots.push(slot);
       }
-      this.follow(oldest, lane.waiting.splice(0));
+      this.follow(oldest, queue.waiting.splice(0));
     }
     return oldest;
   }
 
-  private open(keys: readonly PlannedKey[], { limit, cohort }: Owner): Lane<T> {
-    const lane = {
+  private open(keys: readonly PlannedKey[], { limit, batchClass }: Owner): WaitQueue<T> {
+    const queue = {
       number: this.opened++,
-      slots: keys.map((key) => slotOf(key, cohort)),
+      slots: keys.map((key) => slotOf(key, batchClass)),
       limit,
       waiting: [],
       timer: undefined,
     };
-    for (const slot of lane.slots) if (!this.lanes.has(slot)) this.lanes.set(slot, lane);
-    return lane;
+    for (const slot of queue.slots) if (!this.queues.has(slot)) this.queues.set(slot, queue);
+    return queue;
   }
 
-  private close(lane: Lane<T>): void {
-    clearTimeout(lane.timer);
-    for (const slot of lane.slots) if (this.lanes.get(slot) === lane) this.lanes.delete(slot);
+  private close(queue: WaitQueue<T>): void {
+    clearTimeout(queue.timer);
+    for (const slot of queue.slots) if (this.queues.get(slot) === queue) this.queues.delete(slot);
   }
 
-  private follow(lane: Lane<T>, members: readonly T[]): void {
-    for (const member of members) lane.waiting.push(member);
-    if (members.length > 0) lane.timer ??= setTimeout(() => this.checkProgress(lane), STUCK_MS);
+  private follow(queue: WaitQueue<T>, members: readonly T[]): void {
+    for (const member of members) queue.waiting.push(member);
+    if (members.length > 0) queue.timer ??= setTimeout(() => this.checkProgress(queue), STUCK_MS);
   }
 
-  private checkProgress(lane: Lane<T>): void {
-    const leftMs = STUCK_MS - lane.limit.idleMs;
-    if (leftMs <= 0) this.advance(lane);
-    else lane.timer = setTimeout(() => this.checkProgress(lane), Math.ceil(leftMs));
+  private checkProgress(queue: WaitQueue<T>): void {
+    const leftMs = STUCK_MS - queue.limit.idleMs;
+    if (leftMs <= 0) this.advance(queue);
+    else queue.timer = setTimeout(() => this.checkProgress(queue), Math.ceil(leftMs));
   }
 
   /** The callers that were just answered may have further transactions for the next batch. */
-  private finish(lane: Lane<T>, count: number, unfinished: readonly T[]): void {
-    if (count === 1 && lane.waiting.length + unfinished.length === 0) this.close(lane);
-    else scheduler.atTurnEnd(() => this.advance(lane, unfinished));
+  private finish(queue: WaitQueue<T>, count: number, unfinished: readonly T[]): void {
+    if (count === 1 && queue.waiting.length + unfinished.length === 0) this.close(queue);
+    else scheduler.atTurnEnd(() => this.advance(queue, unfinished));
   }
 
-  private advance(lane: Lane<T>, unfinished: readonly T[] = []): void {
-    this.close(lane);
-    this.start(inServingOrder([...unfinished, ...lane.waiting.splice(0)]));
+  private advance(queue: WaitQueue<T>, unfinished: readonly T[] = []): void {
+    this.close(queue);
+    this.start(inServingOrder([...unfinished, ...queue.waiting.splice(0)]));
   }
 
   /** Runs as many as fit one transaction's limits. The rest follow them. */
@@ -152,13 +152,13 @@ export class KeyBatcher<T extends Batched> {
       return at > 0 && isFull;
     });
     const batch = end < 0 ? [...members] : members.slice(0, end);
-    const limit = TimeLimit.shared(batch.map(({ contender }) => contender.limit));
-    const lane = this.open(
+    const limit = TimeLimit.shared(batch.map(({ history }) => history.limit));
+    const queue = this.open(
       batch.flatMap((member) => member.keys),
-      { limit, cohort: first.contender.cohort },
+      { limit, batchClass: first.history.batchClass },
     );
-    this.follow(lane, members.slice(batch.length));
-    void this.run(batch, limit).then((unfinished) => this.finish(lane, batch.length, unfinished));
+    this.follow(queue, members.slice(batch.length));
+    void this.run(batch, limit).then((unfinished) => this.finish(queue, batch.length, unfinished));
   }
 }
 
@@ -168,14 +168,14 @@ export class KeyBatcher<T extends Batched> {
  */
 export function inServingOrder<T extends Batched>(members: readonly T[]): T[] {
   const waiting = members.filter(({ isWithdrawn }) => !isWithdrawn);
-  waiting.sort((a, b) => a.contender.limit.since - b.contender.limit.since);
+  waiting.sort((a, b) => a.history.limit.since - b.history.limit.since);
   const [first, last]: [T[], T[]] = [[], []];
-  for (const member of waiting) (member.contender.limit.isEnding ? last : first).push(member);
+  for (const member of waiting) (member.history.limit.isEnding ? last : first).push(member);
   return [...first, ...last];
 }
 
 /** Keys that collide merely share a batch. */
-function slotOf({ route, hash }: PlannedKey, cohort: string): Slot {
+function slotOf({ route, hash }: PlannedKey, batchClass: string): Slot {
   const slot = (hash ^ route) & 0x3fff_ffff;
-  return cohort === "" ? slot : `${cohort} ${slot}`;
+  return batchClass === "" ? slot : `${batchClass} ${slot}`;
 }

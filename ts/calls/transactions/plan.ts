@@ -56,7 +56,7 @@ export class PlannedKey {
   results: readonly PackedAnswer[] = [];
   /** The state that an interactive transaction has reached. */
   read: DraftReply | undefined;
-  /** The uncommitted state that it started from, which earlier transactions of its turn left. */
+  /** The uncommitted state that it started from, which earlier transactions of its batch left. */
   inherited: DraftReply | undefined;
   /** What a leader found wrong in a shared attempt: the draft, or operations by index. */
   isOutdated = false;

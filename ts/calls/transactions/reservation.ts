@@ -1,4 +1,4 @@
-/** The coordinator's side of a turn on contended keys. */
+/** The coordinator's side of a reservation of contended keys. */
 import type { TransactionRouter } from "./router.ts";
 
 /** Several renewals fit into a leader's lease, and into the delay before it recovers an intent. */
@@ -32,10 +32,10 @@ export class Reservation {
   }
 
   /**
-   * Returns the `turn` field for a request to a group. A prepare or decision passes its `request`,
+   * Returns the field that names it in a request to a group. A prepare or decision passes its `request`,
    * since it takes the keys over.
    */
-  turnAt(group: number, request: number = this.number): { readonly turn?: number } {
+  fieldFor(group: number, request: number = this.number): { readonly turn?: number } {
     if (!this.isHeld) return {};
     this.held.set(group, request);
     return { turn: this.number };

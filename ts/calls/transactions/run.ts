@@ -9,16 +9,16 @@ import { resultValue } from "../../replica/host/replica.ts";
 import type { Refusal, Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import type { Operation } from "../../shard/protocol/transaction-messages.ts";
+import { AttemptHistory } from "./batch-commit.ts";
 import type { CallOrder, Ticket } from "./call-order.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { TransactionRecord } from "./ids.ts";
 import { type Commit, Plan, type PlannedKey, type PlannedKeyspace, planKey } from "./plan.ts";
-import { Contender } from "./shared-commit.ts";
+import type { QueuedCallback } from "./reserved-batches.ts";
 import { conflict, TimeLimit } from "./time-limit.ts";
-import type { Seat } from "./turns.ts";
 
-/** The runs that a callback loses before it takes its keys in turn, which blocks other writers. */
-const LOSSES_BEFORE_TURN = 2;
+/** The runs that a callback loses before it reserves its keys, which blocks other writers. */
+const LOSSES_BEFORE_RESERVING = 2;
 
 /** The options of a transaction, with defaults applied. */
 export interface TransactionSettings {
@@ -57,7 +57,7 @@ abstract class TransactionRun {
   protected ticket: Ticket | undefined;
   protected idKey: PlannedKey | undefined;
   /** Whether a commit has met other transactions of this node. */
-  protected hasShared = false;
+  protected wasBatched = false;
 
   constructor(ports: TransactionPorts, settings: TransactionSettings) {
     this.ports = ports;
@@ -102,22 +102,22 @@ abstract class TransactionRun {
    */
   protected async commit(
     commit: Commit,
-    contender: Contender,
+    history: AttemptHistory,
     isDoomed?: () => boolean,
   ): Promise<boolean> {
     const hasReads = commit.keys.some(({ read }) => read !== undefined);
     for (;;) {
       if (isDoomed?.()) return false;
       const coordinator = this.ports.coordinator();
-      const failure = await coordinator.commits.attempt(commit, contender);
-      this.hasShared ||= contender.hasShared;
+      const failure = await coordinator.commits.attempt(commit, history);
+      this.wasBatched ||= history.wasBatched;
       if (failure === null || (failure === "outdated" && hasReads)) return failure === null;
-      contender.hasFailed = true;
+      history.hasFailed = true;
       await coordinator.backOff(failure, this.limit);
     }
   }
 
-  /** Adds the id to a commit. It sorts last, so all other results are known by its turn. */
+  /** Adds the id to a commit. It sorts last, so all other results are known when it runs. */
   protected withId(keys: readonly PlannedKey[], result: () => unknown): Commit {
     const { idKey } = this;
     if (idKey === undefined) return { keys };
@@ -176,12 +176,12 @@ export class AtomicRun extends TransactionRun {
     const results = () => slots.map(([key, at]) => resultOf(key.results[at] as PackedAnswer));
     const commit = this.withId(plan.keys, results);
     if (commit.keys.length === 0) return [];
-    const contender = new Contender(limit, this.ticket);
+    const history = new AttemptHistory(limit, this.ticket);
     // By then, the commands that were held before it have been sent.
-    if (!contender.isNext) await contender.untilNext();
+    if (!history.isNext) await history.untilNext();
     await ports.coordinator().afterCommands(plan.keys, limit);
     try {
-      await this.commit(commit, contender);
+      await this.commit(commit, history);
       return results();
     } catch (error) {
       const step = slots.findIndex(([key, at]) => key.thrownBy === at);
@@ -205,7 +205,7 @@ export class CallbackRun {
   isOutdated = false;
   /** Whether a key stayed locked before it was even read. */
   wasBlocked = false;
-  readonly seat: Seat | undefined;
+  readonly queued: QueuedCallback | undefined;
   private readonly ports: TransactionPorts;
   private readonly limit: TimeLimit;
   /** The keys of earlier runs. */
@@ -222,14 +222,14 @@ export class CallbackRun {
     ports: TransactionPorts,
     limit: TimeLimit,
     known: Plan,
-    seat: Seat | undefined,
+    queued: QueuedCallback | undefined,
     calledAt: number,
   ) {
     this.calledAt = calledAt;
     this.ports = ports;
     this.limit = limit;
     this.known = known;
-    this.seat = seat;
+    this.queued = queued;
   }
 
   /** Whether it has seen the uncommitted changes of other transactions. */
@@ -296,7 +296,8 @@ export class CallbackRun {
   private start({ keyspace, key, operation }: TransactionCall): Promise<unknown> {
     const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
     const run = async () => {
-      if (planned.read === undefined && this.seat !== undefined) await this.seat.inherit(planned);
+      if (planned.read === undefined && this.queued !== undefined)
+        await this.queued.inherit(planned);
       this.plan.checkSize(operation[1].length);
       return resultOf(await this.dryRun(planned, [operation]));
     };
@@ -315,7 +316,7 @@ export class CallbackRun {
   /** Runs work after the key's earlier calls, and the first after the node's earlier writes. */
   private inOrder(key: PlannedKey, work: () => unknown): Promise<unknown> {
     // An earlier run has waited for them. Those sent since may be queued behind the reservation.
-    const hasWaited = this.seat !== undefined && this.known.find(key) !== undefined;
+    const hasWaited = this.queued !== undefined && this.known.find(key) !== undefined;
     const previous = this.tails.get(key) ?? (hasWaited ? undefined : this.afterWrites(key));
     const result = Promise.resolve(previous).then(work);
     const settled = () => void this.unsettled.delete(result);
@@ -333,8 +334,8 @@ export class CallbackRun {
   }
 
   private async dryRun(key: PlannedKey, operations: readonly Operation[]): Promise<PackedAnswer> {
-    const { ports, limit, seat } = this;
-    const answer = await ports.coordinator().dryRun(key, operations, limit, seat?.reservation);
+    const { ports, limit, queued } = this;
+    const answer = await ports.coordinator().dryRun(key, operations, limit, queued?.reservation);
     if (answer !== null) return answer;
     this.isOutdated = true;
     this.wasBlocked ||= key.read === undefined;
@@ -344,15 +345,15 @@ export class CallbackRun {
 
 /**
  * `transaction()`: the callback reads and drafts changes, and the commit validates its reads. After
- * a few losses, it runs in a turn on all the keys that it has used so far.
+ * a few losses, it runs in a reserved batch on all the keys that it has used so far.
  */
 export class InteractiveRun extends TransactionRun {
   private readonly callback: (run: CallbackRun) => unknown;
-  private readonly contender = new Contender(this.limit);
+  private readonly history = new AttemptHistory(this.limit);
   private readonly calledAt = this.ports.endpoint.order.next;
   private known = new Plan();
   private losses = 0;
-  private takesTurns = false;
+  private reserves = false;
   /** Whether deferred commands are tried before the commit, because one has failed there. */
   private triesDeferred = false;
 
@@ -373,10 +374,10 @@ export class InteractiveRun extends TransactionRun {
     for (;;) {
       const earlier = this.idKey && (await this.findEarlier());
       if (earlier !== undefined) return earlier.result;
-      const seat = this.takesTurns ? await this.takeTurn() : undefined;
-      const run = new CallbackRun(this.ports, this.limit, this.known, seat, this.calledAt);
+      const queued = this.reserves ? await this.joinBatch() : undefined;
+      const run = new CallbackRun(this.ports, this.limit, this.known, queued, this.calledAt);
       const outcome = await this.limit.wait(this.settle(run)).catch((error: unknown) => {
-        seat?.leave();
+        queued?.leave();
         run.end().catch(() => undefined);
         throw error;
       });
@@ -388,18 +389,18 @@ export class InteractiveRun extends TransactionRun {
       } catch (error) {
         return this.earlierResultOr(error);
       } finally {
-        seat?.leave();
+        queued?.leave();
       }
       this.recordLoss(run);
-      const isFirstTurn = this.takesTurns && seat === undefined;
-      await this.ports.coordinator().backOff("outdated", this.limit, isFirstTurn);
+      const startsReserving = this.reserves && queued === undefined;
+      await this.ports.coordinator().backOff("outdated", this.limit, startsReserving);
     }
   }
 
-  private takeTurn(): Promise<Seat> {
-    const { turns } = this.ports.coordinator();
+  private joinBatch(): Promise<QueuedCallback> {
+    const { reservedBatches } = this.ports.coordinator();
     const { known, idKey } = this;
-    return turns.enter(idKey ? [...known.keys, idKey] : [...known.keys], this.contender);
+    return reservedBatches.enter(idKey ? [...known.keys, idKey] : [...known.keys], this.history);
   }
 
   private recordLoss({ plan: { keys }, wasBlocked }: CallbackRun): void {
@@ -409,8 +410,9 @@ export class InteractiveRun extends TransactionRun {
     if (!fits) this.known = new Plan();
     for (const key of fits ? added : keys) this.known.add(key.blank());
     // In a crowd, another race would have as many losers.
-    const isCrowded = wasBlocked || this.hasShared || this.ports.coordinator().turns.isBusy(keys);
-    this.takesTurns ||= isCrowded || this.losses >= LOSSES_BEFORE_TURN;
+    const isCrowded =
+      wasBlocked || this.wasBatched || this.ports.coordinator().reservedBatches.isBusy(keys);
+    this.reserves ||= isCrowded || this.losses >= LOSSES_BEFORE_RESERVING;
   }
 
   private async settle(run: CallbackRun): Promise<PromiseSettledResult<unknown>> {
@@ -435,10 +437,10 @@ export class InteractiveRun extends TransactionRun {
     outcome: PromiseSettledResult<unknown>,
   ): Promise<boolean> {
     const commits = outcome.status === "fulfilled";
-    // The size may be that of the turn's other transactions.
-    const isShared = run.seat !== undefined && (run.isDependent || !this.contender.isAlone);
+    // The size may be that of the batch's other transactions.
+    const isShared = run.queued !== undefined && (run.isDependent || !this.history.isAlone);
     const isCrowded = isShared && !commits && hasCode(outcome.reason, "TRANSACTION_TOO_LARGE");
-    if (isCrowded) this.contender.setBack(true);
+    if (isCrowded) this.history.stopBatching();
     if (run.isOutdated || isCrowded) return false;
     if (!commits) for (const key of run.plan.keys) key.discardChanges();
     const keys = run.plan.keys.filter(({ read, operations }) => read || operations.length > 0);
@@ -450,17 +452,17 @@ export class InteractiveRun extends TransactionRun {
       if (!hasDeferred || !hasCode(reason, "COMMAND_FAILED")) throw reason;
       // Like an exception, the failure of a deferred command counts only if the reads were current.
       this.triesDeferred = true;
-      this.contender.setBack(true);
+      this.history.stopBatching();
       if (await this.conclude(run, { status: "rejected", reason })) throw reason;
       return false;
     }
   }
 
-  private async commitRun({ seat, isDependent }: CallbackRun, commit: Commit): Promise<boolean> {
+  private async commitRun({ queued, isDependent }: CallbackRun, commit: Commit): Promise<boolean> {
     const { keys } = commit;
     if (keys.length === 0) return true;
-    if (seat?.reservation !== undefined) {
-      const failure = await seat.commit(commit);
+    if (queued?.reservation !== undefined) {
+      const failure = await queued.commit(commit);
       if (failure === null || failure === "outdated") return failure === null;
       await this.ports.coordinator().backOff(failure, this.limit);
       return false;
@@ -474,7 +476,7 @@ export class InteractiveRun extends TransactionRun {
     if (isReadOnly && isSingle) return true;
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
     if (!isReadOnly || keys.some(({ read }) => !read?.exists))
-      return this.commit(commit, new Contender(this.limit), () => this.wouldFollowTurn(keys));
+      return this.commit(commit, new AttemptHistory(this.limit), () => this.wouldFollowBatch(keys));
     for (;;) {
       const coordinator = this.ports.coordinator();
       const failure = await coordinator.validate(keys, this.limit);
@@ -484,10 +486,10 @@ export class InteractiveRun extends TransactionRun {
     }
   }
 
-  /** Whether a first run's commit would wait for a turn of this node, only to be outdated by it. */
-  private wouldFollowTurn(keys: readonly PlannedKey[]): boolean {
+  /** Whether a first run's commit would wait for a reserved batch of this node, only to be outdated by it. */
+  private wouldFollowBatch(keys: readonly PlannedKey[]): boolean {
     const readKeys = keys.filter(({ read }) => read !== undefined);
-    return this.losses === 0 && this.ports.coordinator().turns.isBusy(readKeys);
+    return this.losses === 0 && this.ports.coordinator().reservedBatches.isBusy(readKeys);
   }
 }
 

@@ -13,7 +13,7 @@ import {
 import type { AttemptFailure } from "./metrics.ts";
 
 const BACKOFF = new Backoff(2, 100);
-/** A transaction with less time left may not outlast the wait for a turn and the turn itself. */
+/** A transaction with less time left may not outlast the wait for a batch and the batch itself. */
 const ENDING_MS = 2_500;
 
 /** Bounds a transaction in time, and explains why it ran out. */

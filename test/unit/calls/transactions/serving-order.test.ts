@@ -1,10 +1,10 @@
 /** The order in which contending transactions get their keys. */
 import { expect, it } from "vitest";
+import { AttemptHistory } from "../../../../ts/calls/transactions/batch-commit.ts";
+import { CallbackLocks } from "../../../../ts/calls/transactions/callback-locks.ts";
 import { inServingOrder } from "../../../../ts/calls/transactions/key-batcher.ts";
 import { PlannedKey } from "../../../../ts/calls/transactions/plan.ts";
-import { Contender } from "../../../../ts/calls/transactions/shared-commit.ts";
 import { TimeLimit } from "../../../../ts/calls/transactions/time-limit.ts";
-import { TurnLocks } from "../../../../ts/calls/transactions/turn-locks.ts";
 
 const keyOf = (name: string) => new PlannedKey({ name: "bank", number: 1, rank: 0 }, name, 0, 1);
 const [a, b, c] = [keyOf("a"), keyOf("b"), keyOf("c")];
@@ -13,8 +13,8 @@ it("the oldest transactions go first, unless they are about to time out", () => 
   let now = 0;
   const member = (name: string, since: number, timeoutMs: number) => {
     now = since;
-    const contender = new Contender(new TimeLimit({ now: () => now }, timeoutMs, undefined));
-    return { name, contender, keys: [], batchMax: 1, isWithdrawn: name === "gone" };
+    const history = new AttemptHistory(new TimeLimit({ now: () => now }, timeoutMs, undefined));
+    return { name, history, keys: [], batchMax: 1, isWithdrawn: name === "gone" };
   };
   const members = [
     member("ending", 0, 10_000),
@@ -29,7 +29,7 @@ it("the oldest transactions go first, unless they are about to time out", () => 
 });
 
 it("a callback on free keys passes one that waits", async () => {
-  const locks = new TurnLocks<number>();
+  const locks = new CallbackLocks<number>();
   const granted: number[] = [];
   const requests = [[a], [a, b], [b, c]].map((keys, at) =>
     locks.acquire(at, keys).then(() => granted.push(at)),
@@ -43,7 +43,7 @@ it("a callback on free keys passes one that waits", async () => {
 });
 
 it("of two callbacks that want each other's key, only one waits", async () => {
-  const locks = new TurnLocks<number>();
+  const locks = new CallbackLocks<number>();
   await Promise.all([locks.acquire(0, [a]), locks.acquire(1, [b])]);
   const waiting = locks.acquireFurther(0, b);
   expect([waiting, locks.acquireFurther(1, a)]).toEqual([expect.any(Promise), undefined]);

@@ -13,7 +13,7 @@ interface Reservation {
 }
 
 /**
- * Gives a transaction its turn on contended keys. Commands and other transactions wait for a
+ * Holds contended keys for a transaction. Commands and other transactions wait for a
  * reserved key, and queries do not. Reservations are not logged, and safety never depends on them:
  * losing one only costs an attempt.
  */

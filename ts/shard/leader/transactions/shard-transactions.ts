@@ -89,7 +89,7 @@ class PendingRequest {
   readonly request: TransactionRequest;
   readonly caller: SessionId;
   /** The name of the reservation that it uses. */
-  readonly turn: string | undefined;
+  readonly reservation: string | undefined;
   /** A repeated `reserve` replaces these two. */
   since = performance.now();
   reply: (reply: TransactionReply) => void;
@@ -103,8 +103,9 @@ class PendingRequest {
     this.request = request;
     this.caller = caller;
     this.reply = reply;
-    const turn = "keys" in request ? request.turn : undefined;
-    this.turn = turn === undefined ? undefined : attemptName(attemptOf(caller, turn));
+    const reservation = "keys" in request ? request.turn : undefined;
+    this.reservation =
+      reservation === undefined ? undefined : attemptName(attemptOf(caller, reservation));
   }
 }
 
@@ -310,9 +311,9 @@ export class ShardTransactions {
 
   /** Lets a repeated `reserve` wait in the place of the first. Returns `false` for the first. */
   private continuesReserve(pending: PendingRequest): boolean {
-    const first = this.reserving.get(pending.turn as string);
+    const first = this.reserving.get(pending.reservation as string);
     if (first === undefined) {
-      this.reserving.set(pending.turn as string, pending);
+      this.reserving.set(pending.reservation as string, pending);
       return false;
     }
     first.reply(QUEUED);
@@ -324,14 +325,15 @@ export class ShardTransactions {
   /** A bulk operation goes first, unless it is waiting for this request's reservation. */
   private enqueue(pending: PendingRequest): void {
     const { bulk } = this.context;
-    const isAwaited = pending.turn !== undefined && this.reservations.has(pending.turn);
+    const isAwaited =
+      pending.reservation !== undefined && this.reservations.has(pending.reservation);
     if (bulk.isBlocking && !isAwaited) bulk.hold(() => this.claim(pending));
     else this.claim(pending);
   }
 
   private claim(pending: PendingRequest): void {
     if (!this.pending.has(pending) || pending.isProposed) return;
-    const { turn, caller } = pending;
+    const { reservation, caller } = pending;
     const request = pending.request as KeyedRequest;
     const keys = this.admit(request);
     if (!Array.isArray(keys)) this.refuse(pending, keys);
@@ -339,18 +341,25 @@ export class ShardTransactions {
     else {
       const onSettled = () => this.later(() => this.evaluate(pending));
       pending.hold = new KeyHold(keys, onSettled, this.weigher(request, caller));
-      this.locks.claim(pending.hold, turn === undefined ? [] : this.reservations.take(turn, keys));
+      this.locks.claim(
+        pending.hold,
+        reservation === undefined ? [] : this.reservations.take(reservation, keys),
+      );
       // Before the next request loads its values, so that a burst meets the limit in time.
       this.evaluate(pending);
     }
     const isFinal = request.type === "prepare" || request.type === "decide";
-    if (turn !== undefined && isFinal) this.reservations.end(turn);
+    if (reservation !== undefined && isFinal) this.reservations.end(reservation);
   }
 
   /** Parallel prepares and holders of reservations could deadlock if they waited for a key. */
-  private wouldWaitOutOfOrder({ request, turn }: PendingRequest, keys: CachedKey[]): boolean {
+  private wouldWaitOutOfOrder(
+    { request, reservation }: PendingRequest,
+    keys: CachedKey[],
+  ): boolean {
     if (request.type === "reserve") return false;
-    if (turn !== undefined) return this.locks.areContended(this.reservations.missing(turn, keys));
+    if (reservation !== undefined)
+      return this.locks.areContended(this.reservations.missing(reservation, keys));
     return request.type === "prepare" && !request.waits && this.locks.areContended(keys);
   }
 
@@ -444,10 +453,10 @@ export class ShardTransactions {
 
   /** Moves the keys of a request to its reservation, if it has one. */
   private keepReserved(pending: PendingRequest): void {
-    const { turn, hold } = pending;
-    if (turn === undefined || hold === null) return;
+    const { reservation, hold } = pending;
+    if (reservation === undefined || hold === null) return;
     pending.hold = null;
-    this.reservations.keep(turn, hold.keys);
+    this.reservations.keep(reservation, hold.keys);
   }
 
   /** A decision's refusal is logged, because another copy of the request may be in flight. */
@@ -465,7 +474,7 @@ export class ShardTransactions {
 
   private finish(pending: PendingRequest, reply: TransactionReply): void {
     this.pending.delete(pending);
-    if (pending.request.type === "reserve") this.reserving.delete(pending.turn as string);
+    if (pending.request.type === "reserve") this.reserving.delete(pending.reservation as string);
     this.proposedBytes -= pending.bytes;
     this.releaseKeys(pending);
     pending.reply(reply);

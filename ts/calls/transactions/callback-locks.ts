@@ -1,4 +1,4 @@
-/** Orders the callbacks of a turn on the keys that they have in common. */
+/** Orders the callbacks of a reserved batch on the keys that they have in common. */
 import type { PlannedKey } from "./plan.ts";
 
 interface Request {
@@ -10,7 +10,7 @@ interface Request {
  * A callback takes its keys all at once, as soon as they are free, so those on other keys pass one
  * that waits. This only saves work: the commit checks that each started from its predecessor's draft.
  */
-export class TurnLocks<Owner> {
+export class CallbackLocks<Owner> {
   private readonly owners = new Map<PlannedKey, Owner>();
   /** Oldest first. */
   private readonly waiting = new Map<Owner, Request>();

@@ -8,31 +8,48 @@ import { type Commit, Plan, type PlannedKey } from "./plan.ts";
 import type { Reservation } from "./reservation.ts";
 import type { TimeLimit } from "./time-limit.ts";
 
-/** Shared attempts that a transaction loses through no fault of its own before it goes alone. */
-const SETBACKS_MAX = 3;
+/** Batches that a transaction loses through no fault of its own before it goes alone. */
+const LOST_BATCHES_MAX = 3;
 
 /** The part of the coordinator that runs attempts. */
 export interface Committer {
-  attempt(commit: Commit, limit: TimeLimit, turn?: Reservation): Promise<AttemptFailure | null>;
+  attempt(
+    commit: Commit,
+    limit: TimeLimit,
+    reservation?: Reservation,
+  ): Promise<AttemptFailure | null>;
   reserve(keys: readonly PlannedKey[], limit: TimeLimit): Promise<Reservation | AttemptFailure>;
   canWaitInOrder(keys: readonly PlannedKey[]): boolean;
 }
 
-/** A transaction's record of failed attempts, which decides how it makes the next. */
-export class Contender {
+/**
+ * A transaction's record of failed attempts, which decides how it makes the next.
+ *
+ * ```text
+ * first attempt ──keys idle──────> by itself, without a reservation
+ *       │                               │ failed (`hasFailed`): later attempts reserve their keys
+ *       │ keys busy on this node        v
+ *       └──────────────────────────> batched <──┐ lost the batch, or a shard failed; then it is
+ *                                       │  └────┘ batched only within its `batchClass`
+ *                                       │ lost three batches, or may have caused a failure
+ *                                       v
+ *                                  alone (`isAlone`), until it commits or times out
+ * ```
+ */
+export class AttemptHistory {
   readonly limit: TimeLimit;
   /** Its place in the call order, if it is an `atomic` operation. */
   readonly ticket: Ticket | undefined;
   /** Whether it reserves its keys first. */
   hasFailed = false;
   /** Whether it has met other transactions of its node on a key. */
-  hasShared = false;
+  wasBatched = false;
   /** Shrinks when a shard finds a batch too much work. */
   batchMax: number = TRANSACTION_KEYS_MAX;
   /** Names the groups that have failed its shared attempts, and which of them it needs. */
-  cohort = "";
+  batchClass = "";
   private readonly needs = new Map<number, boolean>();
-  private setbacks = 0;
+  private lostBatches = 0;
 
   constructor(limit: TimeLimit, ticket?: Ticket) {
     this.limit = limit;
@@ -58,38 +75,43 @@ export class Contender {
     for (const { offer = [] } of ticket.predecessors)
       for (const [group, isNeeded] of offer)
         needs.set(group, isNeeded || needs.get(group) === true);
-    if (needs.size > 0) this.nameCohort();
+    if (needs.size > 0) this.updateBatchClass();
     ticket.makeOffer(needs);
   }
 
   /** Whether it no longer shares attempts, so that others' failures cannot starve it. */
   get isAlone(): boolean {
-    return this.setbacks >= SETBACKS_MAX;
+    return this.lostBatches >= LOST_BATCHES_MAX;
   }
 
-  /** Counts a lost shared attempt. A suspect may have caused that. */
-  setBack(isSuspect = false): void {
-    this.setbacks += isSuspect ? SETBACKS_MAX : 1;
+  /** Counts a batch that failed through no fault of this transaction. */
+  recordLostBatch(): void {
+    this.lostBatches++;
+  }
+
+  /** Makes it continue alone, because it may have caused a batch to fail. */
+  stopBatching(): void {
+    this.lostBatches = LOST_BATCHES_MAX;
   }
 
   /**
    * From now on it shares attempts only with transactions that the groups' failure affects alike.
    * A group that it does not need therefore costs it one attempt.
    */
-  joinCohort(failed: ReadonlySet<number>, needed: readonly (number | undefined)[]): void {
+  recordFailedShards(failed: ReadonlySet<number>, needed: readonly (number | undefined)[]): void {
     for (const group of failed) this.needs.set(group, needed.includes(group));
-    this.nameCohort();
+    this.updateBatchClass();
   }
 
-  private nameCohort(): void {
-    this.cohort = [...this.needs].sort(([a], [b]) => a - b).join();
+  private updateBatchClass(): void {
+    this.batchClass = [...this.needs].sort(([a], [b]) => a - b).join();
   }
 }
 
-/** One transaction's part in a shared attempt. */
-export class Share implements Batched {
+/** One transaction in a batch. */
+export class BatchMember implements Batched {
   readonly commit: Commit;
-  readonly contender: Contender;
+  readonly history: AttemptHistory;
   /** As `Coordinator.attempt`, within the transaction's own time limit. */
   readonly outcome: Promise<AttemptFailure | null>;
   isWithdrawn = false;
@@ -100,14 +122,14 @@ export class Share implements Batched {
   settle: (failure: AttemptFailure | null) => void = () => undefined;
   fail: (error: unknown) => void = () => undefined;
 
-  constructor(commit: Commit, contender: Contender) {
+  constructor(commit: Commit, history: AttemptHistory) {
     this.commit = commit;
-    this.contender = contender;
-    contender.hasShared = true;
+    this.history = history;
+    history.wasBatched = true;
     const settled = new Promise<AttemptFailure | null>((resolve, reject) => {
       [this.settle, this.fail] = [resolve, reject];
     });
-    this.outcome = contender.limit.wait(settled, () => {
+    this.outcome = history.limit.wait(settled, () => {
       this.isWithdrawn = true;
       return this.mayCommit ? "unknown" : "not applied";
     });
@@ -118,13 +140,13 @@ export class Share implements Batched {
   }
 
   get batchMax(): number {
-    return this.contender.batchMax;
+    return this.history.batchMax;
   }
 }
 
-/** A share's key, and where its operations start among those of the merged key. */
+/** A member's key, and where its operations start among those of the merged key. */
 interface Part {
-  readonly share: Share;
+  readonly member: BatchMember;
   readonly key: PlannedKey;
   from: number;
 }
@@ -133,8 +155,8 @@ interface Part {
  * Concatenates transactions key by key. Every key sees them in the same order, so committing the
  * whole is equivalent to committing one after the other. To the shards it is one transaction.
  */
-export class SharedCommit implements Commit {
-  readonly shares: Share[] = [];
+export class BatchCommit implements Commit {
+  readonly members: BatchMember[] = [];
   private readonly plan = new Plan();
   private readonly parts = new Map<PlannedKey, Part[]>();
   private readonly tickets = new Set<Ticket>();
@@ -144,7 +166,7 @@ export class SharedCommit implements Commit {
   }
 
   get isShared(): boolean {
-    return this.shares.length > 1;
+    return this.members.length > 1;
   }
 
   /** The merged state of a key. */
@@ -153,30 +175,30 @@ export class SharedCommit implements Commit {
   }
 
   /** Appends a transaction, or reports it as outdated if it did not read what the others leave. */
-  add(share: Share): void {
-    if (!this.keepsCallOrder(share)) {
-      share.isEarly = true;
-      share.settle("locked");
+  add(member: BatchMember): void {
+    if (!this.keepsCallOrder(member)) {
+      member.isEarly = true;
+      member.settle("locked");
       return;
     }
-    if (!share.keys.every((key) => key.canFollow(this.find(key)))) {
-      share.contender.setBack();
-      share.settle("outdated");
+    if (!member.keys.every((key) => key.canFollow(this.find(key)))) {
+      member.history.recordLostBatch();
+      member.settle("outdated");
       return;
     }
-    this.shares.push(share);
-    for (const key of share.keys) {
+    this.members.push(member);
+    for (const key of member.keys) {
       const merged = this.find(key) ?? this.plan.add(key.blank());
       const parts = this.parts.get(merged) ?? [];
       this.parts.set(merged, parts);
-      parts.push({ share, key, from: 0 });
+      parts.push({ member, key, from: 0 });
       merged.read = key.read ?? merged.read;
       append(merged, parts.at(-1) as Part);
     }
   }
 
-  /** A share that would overtake a predecessor waits until that finishes or makes a new offer. */
-  private keepsCallOrder({ contender: { ticket } }: Share): boolean {
+  /** A member that would overtake a predecessor waits until that finishes or makes a new offer. */
+  private keepsCallOrder({ history: { ticket } }: BatchMember): boolean {
     if (ticket === undefined) return true;
     const absent = ticket.predecessors.filter((it) => !this.tickets.has(it));
     for (const predecessor of absent) predecessor.offer = undefined;
@@ -184,14 +206,14 @@ export class SharedCommit implements Commit {
     return absent.length === 0;
   }
 
-  /** Drops the shares whose callers have left. Those that built on them become outdated. */
-  withoutWithdrawn(): SharedCommit {
-    return this.shares.some(({ isWithdrawn }) => isWithdrawn) ? merge(this.shares) : this;
+  /** Drops the members whose callers have left. Those that built on them become outdated. */
+  withoutWithdrawn(): BatchCommit {
+    return this.members.some(({ isWithdrawn }) => isWithdrawn) ? merge(this.members) : this;
   }
 
   recordIds(): void {
     this.distribute();
-    for (const { commit } of this.shares) commit.recordIds?.();
+    for (const { commit } of this.members) commit.recordIds?.();
     for (const [merged, parts] of this.parts) {
       if (!merged.isId) continue;
       merged.operations = [];
@@ -201,25 +223,26 @@ export class SharedCommit implements Commit {
 
   /** A caller that has stopped waiting was told that nothing is applied. */
   mayDecide(): boolean {
-    if (this.shares.some(({ isWithdrawn }) => isWithdrawn)) return false;
-    for (const share of this.shares) share.mayCommit = true;
+    if (this.members.some(({ isWithdrawn }) => isWithdrawn)) return false;
+    for (const member of this.members) member.mayCommit = true;
     return true;
   }
 
-  /** Makes one attempt and settles all shares. */
-  async run(committer: Committer, limit: TimeLimit, turn?: Reservation): Promise<void> {
-    if (this.shares.length === 0) return;
+  /** Makes one attempt and settles all members. */
+  async run(committer: Committer, limit: TimeLimit, reservation?: Reservation): Promise<void> {
+    if (this.members.length === 0) return;
     try {
-      this.settle(await committer.attempt(this, limit, turn));
+      this.settle(await committer.attempt(this, limit, reservation));
     } catch (error) {
       this.fail(error);
     }
   }
 
-  /** Reports an attempt's outcome to the shares. */
+  /** Reports an attempt's outcome to the members. */
   settle(failure: AttemptFailure | null): void {
     if (failure === null) this.distribute();
-    if (failure === null || !this.isShared) for (const share of this.shares) share.settle(failure);
+    if (failure === null || !this.isShared)
+      for (const member of this.members) member.settle(failure);
     else if (failure === "moved" || failure === "unavailable") this.divide(failure);
     // Without reads, nothing can be outdated: recovery has aborted the attempt.
     else if (failure === "outdated")
@@ -230,39 +253,40 @@ export class SharedCommit implements Commit {
   /** An error may be due to transactions that do not commit, so it must recur alone to count. */
   fail(error: unknown): void {
     const isUnknown = error instanceof RaftKVError && error.outcome === "unknown";
-    for (const key of this.isShared ? [] : (this.shares[0]?.keys ?? []))
+    for (const key of this.isShared ? [] : (this.members[0]?.keys ?? []))
       key.thrownBy = this.find(key)?.thrownBy;
-    if (isUnknown || !this.isShared) for (const share of this.shares) share.fail(error);
+    if (isUnknown || !this.isShared) for (const member of this.members) member.fail(error);
     else this.regroup("locked", false);
   }
 
-  /** Lets all shares try again after a shard's failure, which is no transaction's fault. */
+  /** Lets all members try again after a shard's failure, which is no transaction's fault. */
   private divide(failure: AttemptFailure): void {
     const failed = new Set(this.keys.flatMap(({ failedGroup }) => failedGroup ?? []));
-    for (const share of this.shares) {
-      const needed = share.keys.map((key) => this.find(key)?.failedGroup);
-      share.mayCommit = false;
-      if (failed.size === 0) share.contender.setBack();
-      share.contender.joinCohort(failed, needed);
-      share.settle(failure);
+    for (const member of this.members) {
+      const needed = member.keys.map((key) => this.find(key)?.failedGroup);
+      member.mayCommit = false;
+      if (failed.size === 0) member.history.recordLostBatch();
+      member.history.recordFailedShards(failed, needed);
+      member.settle(failure);
     }
   }
 
-  /** Lets all shares try again. Unless the leaders named the culprits, all of them are suspects. */
+  /** Lets all members try again. Unless the leaders named the failed ones, all continue alone. */
   private regroup(failure: AttemptFailure, isBlameless: boolean): void {
-    const [outdated, failed] = [new Set<Share>(), new Set<Share>()];
+    const [outdated, failed] = [new Set<BatchMember>(), new Set<BatchMember>()];
     for (const [{ isOutdated, failures }, parts] of this.parts) {
-      for (const { share, key, from } of parts) {
-        if (isOutdated && key.read !== undefined) outdated.add(share);
-        if (key.operations.some((_, at) => failures?.has(from + at))) failed.add(share);
+      for (const { member, key, from } of parts) {
+        if (isOutdated && key.read !== undefined) outdated.add(member);
+        if (key.operations.some((_, at) => failures?.has(from + at))) failed.add(member);
       }
     }
-    const areAllSuspects = !isBlameless && outdated.size + failed.size === 0;
-    for (const share of this.shares) {
-      share.mayCommit = false;
-      if (failure === "overloaded") share.contender.batchMax = Math.ceil(this.shares.length / 4);
-      share.contender.setBack(areAllSuspects || failed.has(share));
-      share.settle(outdated.has(share) ? "outdated" : failure);
+    const mayBeAnyMember = !isBlameless && outdated.size + failed.size === 0;
+    for (const member of this.members) {
+      member.mayCommit = false;
+      if (failure === "overloaded") member.history.batchMax = Math.ceil(this.members.length / 4);
+      if (mayBeAnyMember || failed.has(member)) member.history.stopBatching();
+      else member.history.recordLostBatch();
+      member.settle(outdated.has(member) ? "outdated" : failure);
     }
   }
 
@@ -282,8 +306,8 @@ function append({ operations }: PlannedKey, part: Part): void {
 /** Routes a node's commits: alone on idle keys, and in batches on busy ones. */
 export class CommitBatches {
   private readonly committer: Committer;
-  private readonly batcher = new KeyBatcher<Share>(async (shares, limit) => {
-    await this.run(shares, limit);
+  private readonly batcher = new KeyBatcher<BatchMember>(async (members, limit) => {
+    await this.run(members, limit);
     return [];
   });
 
@@ -295,56 +319,61 @@ export class CommitBatches {
    * As `Coordinator.attempt`, but the attempt may be shared, and keeps the call order. Each repetition
    * follows progress of a predecessor, and the first in that order is never early.
    */
-  async attempt(commit: Commit, contender: Contender): Promise<AttemptFailure | null> {
+  async attempt(commit: Commit, history: AttemptHistory): Promise<AttemptFailure | null> {
     const { batcher } = this;
-    const { ticket } = contender;
+    const { ticket } = history;
     for (;;) {
-      if (!contender.isNext) await contender.untilNext();
-      contender.limit.check();
-      if (contender.isAlone) return this.attemptAlone(commit, contender);
+      if (!history.isNext) await history.untilNext();
+      history.limit.check();
+      if (history.isAlone) return this.attemptAlone(commit, history);
       const hasNeighbours = ticket !== undefined && !(ticket.isFirst && ticket.isLast);
       try {
-        contender.inviteSuccessors();
-        if (!hasNeighbours && !batcher.isBusy(commit.keys, contender.cohort))
-          return await batcher.occupy(commit.keys, contender, this.attemptAlone(commit, contender));
-        const share = new Share(commit, contender);
-        batcher.add(share);
-        const failure = await share.outcome;
-        if (!share.isEarly) return failure;
+        history.inviteSuccessors();
+        if (!hasNeighbours && !batcher.isBusy(commit.keys, history.batchClass))
+          return await batcher.occupy(commit.keys, history, this.attemptAlone(commit, history));
+        const member = new BatchMember(commit, history);
+        batcher.add(member);
+        const failure = await member.outcome;
+        if (!member.isEarly) return failure;
       } finally {
         if (ticket !== undefined) ticket.offer = undefined;
       }
     }
   }
 
-  private async attemptAlone(commit: Commit, contender: Contender): Promise<AttemptFailure | null> {
+  private async attemptAlone(
+    commit: Commit,
+    history: AttemptHistory,
+  ): Promise<AttemptFailure | null> {
     const { committer } = this;
-    const { limit, hasFailed } = contender;
-    const turn = hasFailed ? await committer.reserve(commit.keys, limit) : undefined;
-    return typeof turn === "string" ? turn : committer.attempt(commit, limit, turn);
+    const { limit, hasFailed } = history;
+    const reservation = hasFailed ? await committer.reserve(commit.keys, limit) : undefined;
+    return typeof reservation === "string"
+      ? reservation
+      : committer.attempt(commit, limit, reservation);
   }
 
-  private async run(shares: readonly Share[], limit: TimeLimit): Promise<void> {
+  private async run(members: readonly BatchMember[], limit: TimeLimit): Promise<void> {
     const { committer } = this;
-    const shared = merge(shares);
-    if (shared.shares.length === 0) return;
-    let turn: Reservation | AttemptFailure | undefined;
+    const batch = merge(members);
+    if (batch.members.length === 0) return;
+    let reservation: Reservation | AttemptFailure | undefined;
     try {
       // The previous batch still has its locks, on which parallel prepares would fail.
-      const hasFailed = shares.some(({ contender }) => contender.hasFailed);
-      if (hasFailed || !committer.canWaitInOrder(shared.keys))
-        turn = await committer.reserve(shared.keys, limit);
+      const hasFailed = members.some(({ history }) => history.hasFailed);
+      if (hasFailed || !committer.canWaitInOrder(batch.keys))
+        reservation = await committer.reserve(batch.keys, limit);
     } catch (error) {
-      return shared.fail(error);
+      return batch.fail(error);
     }
-    if (typeof turn === "string") return shared.settle(turn);
-    await shared.withoutWithdrawn().run(committer, limit, turn);
-    turn?.release();
+    if (typeof reservation === "string") return batch.settle(reservation);
+    await batch.withoutWithdrawn().run(committer, limit, reservation);
+    reservation?.release();
   }
 }
 
-function merge(shares: readonly Share[]): SharedCommit {
-  const shared = new SharedCommit();
-  for (const share of shares) if (!share.isWithdrawn) shared.add(share);
-  return shared;
+function merge(members: readonly BatchMember[]): BatchCommit {
+  const batch = new BatchCommit();
+  for (const member of members) if (!member.isWithdrawn) batch.add(member);
+  return batch;
 }
