@@ -11,6 +11,12 @@ import type { TimeLimit } from "./time-limit.ts";
 /** Batches that a transaction loses through no fault of its own before it goes alone. */
 const LOST_BATCHES_MAX = 3;
 
+/**
+ * Why a transaction makes another attempt. `regrouped`: its own part met no obstacle, but its batch
+ * was given up or went ahead without it.
+ */
+export type RetryCause = AttemptFailure | "regrouped";
+
 /** The part of the coordinator that runs attempts. */
 export interface Committer {
   attempt(
@@ -113,20 +119,20 @@ export class BatchMember implements Batched {
   readonly commit: Commit;
   readonly history: AttemptHistory;
   /** As `Coordinator.attempt`, within the transaction's own time limit. */
-  readonly outcome: Promise<AttemptFailure | null>;
+  readonly outcome: Promise<RetryCause | null>;
   isWithdrawn = false;
   /** Whether it was left out of its batch, because a predecessor was not in it. */
   isEarly = false;
   /** Whether the decision may have been sent. */
   mayCommit = false;
-  settle: (failure: AttemptFailure | null) => void = () => undefined;
+  settle: (failure: RetryCause | null) => void = () => undefined;
   fail: (error: unknown) => void = () => undefined;
 
   constructor(commit: Commit, history: AttemptHistory) {
     this.commit = commit;
     this.history = history;
     history.wasBatched = true;
-    const settled = new Promise<AttemptFailure | null>((resolve, reject) => {
+    const settled = new Promise<RetryCause | null>((resolve, reject) => {
       [this.settle, this.fail] = [resolve, reject];
     });
     this.outcome = history.limit.wait(settled, () => {
@@ -178,7 +184,7 @@ export class BatchCommit implements Commit {
   add(member: BatchMember): void {
     if (!this.keepsCallOrder(member)) {
       member.isEarly = true;
-      member.settle("locked");
+      member.settle("regrouped");
       return;
     }
     if (!member.keys.every((key) => key.canFollow(this.find(key)))) {
@@ -246,7 +252,7 @@ export class BatchCommit implements Commit {
     else if (failure === "moved" || failure === "unavailable") this.divide(failure);
     // Without reads, nothing can be outdated: recovery has aborted the attempt.
     else if (failure === "outdated")
-      this.regroup("locked", !this.keys.some(({ read }) => read !== undefined));
+      this.regroup("regrouped", !this.keys.some(({ read }) => read !== undefined));
     else this.regroup(failure, true);
   }
 
@@ -256,7 +262,7 @@ export class BatchCommit implements Commit {
     for (const key of this.isShared ? [] : (this.members[0]?.keys ?? []))
       key.thrownBy = this.find(key)?.thrownBy;
     if (isUnknown || !this.isShared) for (const member of this.members) member.fail(error);
-    else this.regroup("locked", false);
+    else this.regroup("regrouped", false);
   }
 
   /** Lets all members try again after a shard's failure, which is no transaction's fault. */
@@ -272,7 +278,7 @@ export class BatchCommit implements Commit {
   }
 
   /** Lets all members try again. Unless the leaders named the failed ones, all continue alone. */
-  private regroup(failure: AttemptFailure, isBlameless: boolean): void {
+  private regroup(failure: RetryCause, isBlameless: boolean): void {
     const [outdated, failed] = [new Set<BatchMember>(), new Set<BatchMember>()];
     for (const [{ isOutdated, failures }, parts] of this.parts) {
       for (const { member, key, from } of parts) {
@@ -319,7 +325,7 @@ export class CommitBatches {
    * As `Coordinator.attempt`, but the attempt may be shared, and keeps the call order. Each repetition
    * follows progress of a predecessor, and the first in that order is never early.
    */
-  async attempt(commit: Commit, history: AttemptHistory): Promise<AttemptFailure | null> {
+  async attempt(commit: Commit, history: AttemptHistory): Promise<RetryCause | null> {
     const { batcher } = this;
     const { ticket } = history;
     for (;;) {

@@ -22,7 +22,7 @@ import {
   withOutcome,
 } from "../call.ts";
 import type { CommandSender } from "../write/commands.ts";
-import { CommitBatches, type Committer } from "./batch-commit.ts";
+import { CommitBatches, type Committer, type RetryCause } from "./batch-commit.ts";
 import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
 import { bytesOf, type Commit, inLockOrder, type PlannedKey } from "./plan.ts";
 import { Reservation } from "./reservation.ts";
@@ -200,7 +200,9 @@ export class Coordinator implements Committer {
   }
 
   /** Counts a failed attempt and waits, unless the next will queue. @throws If the time is over. */
-  backOff(failure: AttemptFailure, limit: TimeLimit, willQueue = false): Promise<void> {
+  backOff(cause: RetryCause, limit: TimeLimit, willQueue = false): Promise<void> {
+    // Like a lock, a lost batch is contention, and the next attempt queues for its keys.
+    const failure = cause === "regrouped" ? "locked" : cause;
     this.metrics.retries[failure]++;
     return limit.backOff(willQueue ? "locked" : failure);
   }

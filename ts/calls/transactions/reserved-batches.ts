@@ -1,6 +1,12 @@
 /** Runs interactive transactions that keep losing on reserved keys, where they cannot lose again. */
 import { within } from "../../base/flow/deadline.ts";
-import { type AttemptHistory, BatchCommit, BatchMember, type Committer } from "./batch-commit.ts";
+import {
+  type AttemptHistory,
+  BatchCommit,
+  BatchMember,
+  type Committer,
+  type RetryCause,
+} from "./batch-commit.ts";
 import { CallbackLocks } from "./callback-locks.ts";
 import { BATCH_BYTES_MAX, type Batched, inServingOrder, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
@@ -55,7 +61,7 @@ export class QueuedCallback implements Batched {
   }
 
   /** Commits with the rest of the batch, as `Coordinator.attempt`. It must have a reservation. */
-  commit(commit: Commit): Promise<AttemptFailure | null> {
+  commit(commit: Commit): Promise<RetryCause | null> {
     const member = new BatchMember(commit, this.history);
     (this.batch as ReservedBatch).commit.add(member);
     this.leave();
