@@ -30,7 +30,10 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
       pool: "forks",
       testTimeout: HANGS_AFTER_MS,
       hookTimeout: HANGS_AFTER_MS,
-      setupFiles: process.env.RAFT_KV_TEST_STALLS ? ["test/stalls.ts"] : [],
+      setupFiles: [
+        "test/property-seed.ts",
+        ...(process.env.RAFT_KV_TEST_STALLS ? ["test/stalls.ts"] : []),
+      ],
       expect: { poll: { timeout: POLLS_FOR_MS } },
       server: { deps: { external: [/[\\/]target[\\/]tests-/] } },
       ...test,
