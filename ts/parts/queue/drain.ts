@@ -117,7 +117,7 @@ export class Drainer {
     store.expectControl("Draining a queue");
     const before = cursor ?? (await this.nextNumber());
     const drain = new Drain(store, before);
-    while (!(await store.archive.turns.run(drain.step))) {
+    while (!(await store.archive.lock.run(drain.step))) {
       const { removed } = drain;
       if (removed > 0 && performance.now() >= until) return { removed, cursor: before };
     }

@@ -84,7 +84,7 @@ export class JobEditor {
   }
 
   private requestTurn(): void {
-    this.store.archive.turns.run(this.applyFirst).catch((error: unknown) => {
+    this.store.archive.lock.run(this.applyFirst).catch((error: unknown) => {
       for (const { reject } of this.pending) reject(error);
       this.pending.clear();
     });
@@ -224,7 +224,7 @@ export async function clearDeadJobs(
     // After an expired turn, an eviction may have taken the last of them from the head.
     return cleared > 0 || (await readFirst()).length > 0;
   };
-  while (await archive.turns.run(clearFirst));
+  while (await archive.lock.run(clearFirst));
   return count;
 }
 

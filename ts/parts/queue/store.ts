@@ -33,7 +33,7 @@ export class QueueStore extends QueueConnection {
   private readonly enableOrdering: (() => Promise<unknown>) | undefined;
   private readonly adds = new AddBuffer({
     put: (jobs, isAgain) => this.put(jobs, isAgain),
-    inTurn: (work) => this.archive.turns.run(work),
+    inTurn: (work) => this.archive.lock.run(work),
     makeRoom: () => this.makeRoom(),
     queueFullError: () => this.queueFullError(),
   });
@@ -130,7 +130,7 @@ export class QueueStore extends QueueConnection {
     if (!(await this.emptyInbox())) return;
     for (let loads = 0; loads < DUE_LOADS_MAX; loads++) {
       if (!(await this.view({ view: "archive" }))?.hasDueJobs) return;
-      if ((await this.archive.turns.run(this.loadDue)) !== "moved") return;
+      if ((await this.archive.lock.run(this.loadDue)) !== "moved") return;
     }
   }
 

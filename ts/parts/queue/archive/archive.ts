@@ -21,7 +21,7 @@ import {
 } from "./keys.ts";
 import { MOVE_BYTES_MAX, MOVE_KEYS_MAX, type Move, nextVersion } from "./moves.ts";
 import { recoverFromRestore } from "./recovery.ts";
-import { Turns } from "./turns.ts";
+import { ArchiveLock } from "./archive-lock.ts";
 
 /** A view of a head that has an archive. */
 export type ArchiveView = HeadView & { readonly version: number };
@@ -55,7 +55,7 @@ export function hasArchive(view: HeadView | undefined): view is ArchiveView {
  * must be called during one.
  */
 export class Archive {
-  readonly turns: Turns;
+  readonly lock: ArchiveLock;
   readonly pages: PageMigration;
   private readonly connection: QueueConnection;
   private maintaining: Promise<void> | undefined;
@@ -67,7 +67,7 @@ export class Archive {
 
   constructor(connection: QueueConnection) {
     this.connection = connection;
-    this.turns = new Turns(connection);
+    this.lock = new ArchiveLock(connection);
     this.pages = new PageMigration(connection);
   }
 
@@ -93,7 +93,7 @@ export class Archive {
 
   /** Performs the most urgent task. */
   step(): Promise<Step> {
-    return this.turns.run(this.performNextTask);
+    return this.lock.run(this.performNextTask);
   }
 
   private readonly performNextTask = async (): Promise<Step> =>

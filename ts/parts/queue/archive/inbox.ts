@@ -129,7 +129,7 @@ export class Inbox {
     // Jobs move in key order, so each move brings this one closer, and it is the last to go.
     while ((await connection.query("summary", last)) !== undefined) {
       this.wantedUntil = Math.max(this.wantedUntil, last[1]);
-      const step = await archive.turns.run(this.moveFirst);
+      const step = await archive.lock.run(this.moveFirst);
       const collectingMs = COLLECTING_FACTOR * (performance.now() - since);
       this.collectingMs = Math.min(POLL_MS_MAX, Math.max(COLLECTING_MS_MIN, collectingMs));
       if (step === "idle" || (step === "outdated" && (await archive.isRestoring()))) return;

@@ -1,5 +1,5 @@
 /**
- * The head's side of `Turns`: the FIFO list of processes that want to change the archive. The first
+ * The head's side of `ArchiveLock`: the FIFO list of processes that want to change the archive. The first
  * has the turn, and loses it after the time that it asked for, because it may have crashed.
  */
 import type { ArchiveState } from "../state.ts";

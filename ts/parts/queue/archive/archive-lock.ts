@@ -22,7 +22,7 @@ interface Pending {
  * Turns provide only progress. A move is still rejected if its version is outdated, which happens
  * after a turn has expired, and beside base-level processes, which take none.
  */
-export class Turns {
+export class ArchiveLock {
   private readonly connection: QueueConnection;
   private readonly process = randomUUID();
   private readonly pending = new Map<() => Promise<unknown>, Pending>();
