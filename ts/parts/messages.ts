@@ -4,15 +4,10 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { escapeControls } from "../base/escape.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
-import { type Keyspace, RaftKVError, type ValuePerKey, type Watch } from "../node/core-api.ts";
+import { type Keyspace, RaftKVError, type Watch } from "../node/core-api.ts";
+import { type Message, messagesModule } from "./messages-module.ts";
 import { type PartOptions, withKv } from "./part.ts";
-import { unknownRequest } from "./unknown-request.ts";
 
-/**
- * The number counts the messages of the sender's process. It also distinguishes a batch from an
- * equal predecessor, which a watch would not report.
- */
-type Message = readonly [topic: string, content: Uint8Array, number?: number];
 type MessagesKeyspace = Keyspace<string, readonly Message[], null, null, null>;
 
 /** Receives the messages of a topic. */
@@ -24,8 +19,6 @@ interface Outgoing {
   readonly settle: (error?: unknown) => void;
 }
 
-/** The TTL of a sender's key, long enough for its watch to start. */
-const LIFETIME_MS = 60_000;
 /** The size limit of a batch. A larger message is sent alone. */
 const BATCH_BYTES_MAX = 1_048_576;
 /** The size limit of the send buffer. */
@@ -50,26 +43,6 @@ class Peers {
 
 /** By `kv` and keyspace name. */
 const allPeers = new WeakMap<object, Map<string, Peers>>();
-
-export const messagesModule: ValuePerKey<
-  readonly Message[],
-  string,
-  readonly Message[],
-  null,
-  null,
-  null
-> = {
-  kind: "messages",
-  builtInVersion: 1,
-  command(_before, _size, _sender, messages, context) {
-    if (!Array.isArray(messages)) {
-      throw unknownRequest("command");
-    }
-    context.endsAt = context.now + LIFETIME_MS;
-    return [null, 1, messages, 1];
-  },
-  query: () => [null, 1],
-};
 
 /**
  * Delivers messages by topic to all processes, including the sender: at most once, and in order per

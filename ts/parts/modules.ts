@@ -4,7 +4,7 @@ import { cacheModule } from "./cache/module.ts";
 import { countersModule } from "./counters-module.ts";
 import { leaderboardsModule } from "./leaderboard/module.ts";
 import { lockModule } from "./lock/module.ts";
-import { messagesModule } from "./messages.ts";
+import { messagesModule } from "./messages-module.ts";
 import { nextCacheModule } from "./nextjs/module.ts";
 import { presenceModule } from "./presence/module.ts";
 import { queueModule } from "./queue/module.ts";

@@ -7,6 +7,7 @@ import { heapItem } from "../heap.ts";
 import { PageMigration } from "../legacy/migration.ts";
 import { DONE_MS } from "../record.ts";
 import type { Segment } from "../segment.ts";
+import { ArchiveLock } from "./archive-lock.ts";
 import {
   type Archived,
   deletesOf,
@@ -21,7 +22,6 @@ import {
 } from "./keys.ts";
 import { MOVE_BYTES_MAX, MOVE_KEYS_MAX, type Move, nextVersion } from "./moves.ts";
 import { recoverFromRestore } from "./recovery.ts";
-import { ArchiveLock } from "./archive-lock.ts";
 
 /** A view of a head that has an archive. */
 export type ArchiveView = HeadView & { readonly version: number };
