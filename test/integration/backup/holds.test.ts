@@ -108,6 +108,44 @@ test("skipMissing resumes one queue, and abandonRestore everything", async () =>
   expect(await admin.abandonRestore()).toEqual([]);
 });
 
+test("the alarm of a value that has expired since the backup fires once, and replaces no key", async () => {
+  const expiring: typeof timed = {
+    ...timed,
+    command(value, size, key, kind, context) {
+      if (kind !== "plain") context.endsAt = context.now + 2 * HOUR_MS;
+      return timed.command(value, size, key, kind === "alarm" ? kind : "plain", context);
+    },
+  };
+  const events: string[] = [];
+  const hook = {
+    onAlarm: (_before: number, _size: number, key: string) => events.push(`alarm of ${key}`),
+    onValueExpired: (value: number, _size: number, key: string) =>
+      events.push(`${key} was ${value}`),
+  };
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const { kv, fleet } = cluster.nodes[0]!;
+  const open = () => kv.openKeyspace("reminders", expiring, hook, { maxShards: 1 });
+  const saved = await open();
+  for (const key of ["due", "rewritten"]) await saved.command(key, "alarm");
+  await saved.command("no alarm", "ttl");
+  const directory = join(scratchDirectory(), "backup");
+  await fleet.admin.backup(directory);
+  await kv.deregisterKeyspace("reminders");
+  const reminders = await open();
+  await reminders.command("rewritten", "plain");
+  cluster.advanceTime(3 * HOUR_MS);
+
+  const onProgress = ({ step, done }: { step: string; done: number }) => {
+    if (step === "place" && done === 1) throw new Error("interrupted");
+  };
+  await expectCode(() => fleet.admin.restore(directory, { onProgress }), "BACKUP_FAILED");
+  await fleet.admin.restore(directory, { overwrite: true });
+  await eventually("the expiry", () => events.length >= 2);
+  expect(await reminders.query("due", null)).toBeUndefined();
+  expect(await reminders.query("rewritten", null)).toBe(1);
+  expect(events).toEqual(["alarm of due", "due was 2"]);
+});
+
 test("a restore that fails before its first write holds nothing", async () => {
   const directory = await backUpService();
   const { cluster, kv, admin } = await startService(1, false);

@@ -36,7 +36,8 @@ type CurrentEntry = Pick<ShardEntry, "value" | "size"> &
 
 /**
  * Selects the entries to write and builds the reply. Skips entries that are outside the range or
- * expired at `now`. Returns `null` if an entry is malformed.
+ * expired at `now`. An expired one is still written if it has an alarm to fire first, as it would
+ * after downtime, but it replaces no key. Returns `null` if an entry is malformed.
  */
 export function planRestore(
   { entries, overwrite, keepExisting }: Omit<PlaceCommand, "type">,
@@ -54,7 +55,11 @@ export function planRestore(
     const image = readEntry(reader);
     if (!isEntry(image)) return null;
     if (image.hash < start || image.hash >= end) continue;
-    if (image.ends !== 0 && image.ends <= now) continue;
+    if (isExpired(image, now)) {
+      const hasAlarm = image.alarms !== null && image.alarms[0].at < image.ends;
+      if (hasAlarm && find(image)?.value === undefined) taken.push(image);
+      continue;
+    }
     const present = find(image);
     if (present?.value !== undefined) {
       const winner = isSame(present, image)
@@ -73,6 +78,11 @@ export function planRestore(
   const placed = taken.length;
   const conflicts = keepExisting ? { differing: 0, kept: differing } : { differing };
   return { taken, reply: { type: "placed", start, end, placed, equal, ...conflicts, example } };
+}
+
+/** Whether an entry's TTL has run out. */
+export function isExpired({ ends }: EntryImage, now: number): boolean {
+  return ends !== 0 && ends <= now;
 }
 
 function resolveConflict(

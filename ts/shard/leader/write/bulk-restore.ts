@@ -2,7 +2,12 @@
 import { LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
 import type { EntryImage } from "../../protocol/entry-codec.ts";
-import { MALFORMED_ENTRY, type PlaceCommand, planRestore } from "../../protocol/restore.ts";
+import {
+  isExpired,
+  MALFORMED_ENTRY,
+  type PlaceCommand,
+  planRestore,
+} from "../../protocol/restore.ts";
 import type { CachedKey } from "../cache/cached-key.ts";
 import type { Call } from "../intake/calls.ts";
 import { applyBulk, type BulkOperationsContext, resultOf } from "./bulk-entries.ts";
@@ -14,7 +19,9 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
   const ended = new Set<CachedKey>();
   const find = (image: EntryImage) => {
     const key = queues.values.refresh(keys.ofImage(image));
-    if (key.isExpired(now)) ended.add(key);
+    // An interrupted run may have written this entry, whose alarm must fire only once.
+    const awaitsAlarm = isExpired(image, now) && key.dueAlarm(now) !== null;
+    if (key.isExpired(now) && !awaitsAlarm) ended.add(key);
     const { value, size, ends, alarms } = key;
     // Many small backup entries may each load a large existing value.
     if (key.bytes > LIGHT_VALUE_BYTES_MAX) key.unload();
