@@ -246,7 +246,7 @@ export class KeyspaceService extends KeyspaceAccess {
     );
   }
 
-  /** Removes a keyspace once its transactions have finished. Its groups go in the background. */
+  /** Removes a keyspace once its transactions have finished. Reachable members then serve it no more. */
   async deregister(name: string): Promise<void> {
     const { core, keyspaces } = this;
     const remove = async () => {
@@ -256,6 +256,7 @@ export class KeyspaceService extends KeyspaceAccess {
     if (this.entry(name) === undefined) return remove();
     const ports = new NodeAdminPorts(core, keyspaces, async () => this);
     await new CutCoordinator(ports).drainAndRemove(name, remove);
+    await keyspaces.sync.spread(name);
   }
 
   /** An application's group with a shard's name would block the creation of that shard. */

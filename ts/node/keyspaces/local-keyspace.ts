@@ -130,6 +130,11 @@ export class LocalKeyspace implements KeyspaceReplica {
     return this.removed?.groups.has(group) === true && !this.listed.has(group);
   }
 
+  /** The groups of the last removed keyspace of this name. */
+  get removedGroups(): number[] {
+    return [...(this.removed?.groups ?? [])].filter((group) => group !== null);
+  }
+
   /** The hook that receives a shard's events. */
   hookOf(group: number): LeaderHook | undefined {
     return this.isRemoved(group) ? this.removed?.hook : this.hook;

@@ -32,6 +32,7 @@ import type { Core } from "../core/core.ts";
 import type { KeyspacesPort, QueryTotals } from "../core/ports.ts";
 import { createNodeContext, heapOf } from "../wiring/shard-context.ts";
 import { syncDirectoryReplica } from "./directory-commands.ts";
+import { DirectorySync } from "./directory-sync.ts";
 import { HookObserver } from "./hook-observer.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
 import { RestoreHolds } from "./restore-holds.ts";
@@ -67,7 +68,8 @@ const IDENTITY_IMAGE: StateImage<DirectoryState> = {
 
 /** Keeps bound modules, local shard replicas and the engine's routes in sync with the directory. */
 export class LocalKeyspaces implements KeyspacesPort {
-  readonly holds: RestoreHolds;
+  readonly sync: DirectorySync;
+  private readonly holds: RestoreHolds;
   readonly holdsLeases: boolean;
   private readonly core: Core;
   private readonly byName = new Map<string, LocalKeyspace>();
@@ -99,6 +101,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   constructor(core: Core, { holdsLeases = false } = {}) {
     this.holdsLeases = holdsLeases;
     this.core = core;
+    this.sync = new DirectorySync(core, this);
     this.holds = new RestoreHolds(core, this);
     core.keyspaces = this;
     core.groups.bind(DIRECTORY_NAME, this.localDirectory.machine);

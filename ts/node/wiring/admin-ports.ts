@@ -250,7 +250,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   spreadHolds(): Promise<void> {
-    return this.keyspaces.holds.spread(this.unreachable());
+    return this.keyspaces.sync.spread();
   }
 
   restoreMarker(keyspace: string): string | undefined {
