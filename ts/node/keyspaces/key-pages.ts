@@ -107,10 +107,11 @@ export class KeyPages {
     keyspace: KeyspaceEntry,
     from: number,
     request: Uint8Array,
-    call: CallSettings,
+    given: CallSettings,
     timeoutMs: number,
   ): Promise<Uint8Array | undefined> {
     const { core } = this;
+    let call = given;
     const end = core.reads.clock.now() + timeoutMs;
     const target = { keyspace: keyspace.name };
     let group = core.engine.findGroup(keyspace.number, from);
@@ -124,6 +125,8 @@ export class KeyPages {
         if (reply instanceof EncodedResult) return reply.bytes;
         if (reply instanceof Refusal && reply.code === "QUERY_FAILED")
           throw queryError(reply, target);
+        // Only the leader can settle what a follower refuses, such as a key's expiry.
+        if (reply instanceof Refusal) call = { ...given, consistency: "linearizable" };
         if (reply instanceof Refusal && reply.group !== undefined && reply.group !== group) {
           group = reply.group;
           continue;
