@@ -237,10 +237,9 @@ export class SessionStore extends Store {
   }
 
   private refresh(sid: string, session: SessionData): Promise<unknown> {
-    const cookie = cookieOf(session);
+    const [cookie, ttl] = [cookieOf(session), this.ttlOf(session)];
     const baseline = this.baselines.get(session);
     return this.withSnapshot(baseline?.sid === sid ? baseline.known : undefined, (known) => {
-      const ttl = this.ttlOf(session);
       if (ttl.left <= 0) return this.sessions.destroy(sid);
       return this.update(sid, undefined, known?.cookie, cookie, ttl);
     });

@@ -1,5 +1,7 @@
 /** `raft-kv/nextjs-use-cache`: a handler for the `"use cache"` directive of Next.js. */
+
 import { deserialize, serialize } from "node:v8";
+import { copyOptions } from "../base/copy-options.ts";
 import type { LocalReadsOptions } from "../parts/index.ts";
 import { NextCache, waitBriefly } from "../parts/nextjs/cache.ts";
 
@@ -98,7 +100,8 @@ export function componentCache(name: string, options: LocalReadsOptions = {}): C
   }
 
   return {
-    async get(key, softTags) {
+    async get(key, givenTags) {
+      const softTags = copyOptions(givenTags);
       await pendingWrites.get(key);
       const { content, isStale, version } = await cache.get(key, softTags);
       remember(key, version);

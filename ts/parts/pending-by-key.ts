@@ -9,6 +9,11 @@ export class PendingByKey {
     return this.byKey.get(key);
   }
 
+  /** Resolves once the operations that are pending now have settled, if there are any. */
+  all(): Promise<unknown> | undefined {
+    return this.byKey.size === 0 ? undefined : Promise.allSettled(this.byKey.values());
+  }
+
   /** Registers an operation, which must not settle before the previous one. */
   add(key: string, work: Promise<unknown>): void {
     const { byKey } = this;

@@ -7,9 +7,10 @@ const LIST_BATCH_KEYS = 1_000;
 
 /** Maps keys to results in order, in batches that leave the node capacity for other calls. */
 export async function mapInBatches<Key, Found>(
-  keys: readonly Key[],
+  given: readonly Key[],
   read: (key: Key) => Promise<Found>,
 ): Promise<Found[]> {
+  const keys = given.slice();
   const all: Found[] = [];
   for (let from = 0; from < keys.length; from += LIST_BATCH_KEYS) {
     all.push(...(await Promise.all(keys.slice(from, from + LIST_BATCH_KEYS).map(read))));

@@ -319,10 +319,18 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
   entries(
     options: ListOptions & { readonly query: Query },
   ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
-  async *entries(
-    options: ListOptions = {},
+  entries(options: ListOptions = {}): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+    try {
+      return this.pagesFrom(checkListOptions(this.name, options, "iteration"));
+    } catch (error) {
+      return failingIteration(error);
+    }
+  }
+
+  private async *pagesFrom(
+    first: ListPlan,
   ): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
-    let plan = checkListOptions(this.name, options, "iteration");
+    let plan = first;
     // Pages start small, in case the caller leaves the loop early.
     for (let [left, size] = [plan.limit, LIST_ENTRIES_DEFAULT]; left > 0; size *= 2) {
       const limit = Math.min(left, size, LIST_ENTRIES_MAX);
@@ -606,4 +614,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     this.owner = keyspaces;
     return local;
   }
+}
+
+/** An iteration that fails at its first step. */
+async function* failingIteration(error: unknown): AsyncGenerator<never, void, undefined> {
+  yield Promise.reject(error);
 }

@@ -7,6 +7,7 @@ import type { GroupWithoutLeader } from "../../admin/group-survey.ts";
 import type { RecoverOptions } from "../../admin/types.ts";
 import { checkElectionTimeout } from "../../admin/versions.ts";
 import { copyValue, encodeValue, isPrimitive } from "../../base/codec/value.ts";
+import { copyOptions } from "../../base/copy-options.ts";
 import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
@@ -334,9 +335,10 @@ export class RaftFleetFunctions {
    * @throws `INVALID_OPTION` or `NOT_FOUND`.
    */
   async setConsensusGroupOptions(name: string, options: GroupOptions): Promise<void> {
+    const own = copyOptions(options);
     const core = await this.coreAfterYield();
     const group = await afterLookup(core, name, OWN_CALL, () => findGroup(core, name));
-    const changed = checkGroupOptions(options, group);
+    const changed = checkGroupOptions(own, group);
     checkElectionTimeout(core.settings, changed);
     await core.fleetCommand({ type: "setGroupOptions", groups: [group.id], ...changed });
   }

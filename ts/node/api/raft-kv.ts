@@ -4,6 +4,7 @@ import { markSchedules } from "../../admin/schedules.ts";
 import type { ShardInformation } from "../../admin/types.ts";
 import type { Key, KeyRefusal } from "../../base/codec/key.ts";
 import { copyValue } from "../../base/codec/value.ts";
+import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { SplitMergePolicy, type SplitMergePolicyInput } from "../../base/policy.ts";
@@ -192,18 +193,19 @@ export class RaftKVFunctions {
   ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
     checkKeyspaceName(name);
     checkModule(module, hook);
-    checkRaftOptions(options);
+    const own = copyOptions(options);
+    checkRaftOptions(own);
     await inTurn(async () => {
       const { endpoint } = this;
       if (endpoint.isClient) {
         const remote = endpoint.remote();
-        checkClientBinding(name, hook, options);
+        checkClientBinding(name, hook, own);
         return remote.bind(name, module as ValuePerKey);
       }
       // Before `init` there is no directory to ask.
       if (this.hasOtherKind(name, module) && endpoint.keyspaces().isInitialized)
         await (await endpoint.service()).syncIfRemoved(name);
-      await this.bind(name, module, hook, options);
+      await this.bind(name, module, hook, own);
     });
     return new Keyspace(name, this.endpoint) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
   }
@@ -242,8 +244,9 @@ export class RaftKVFunctions {
   }
 
   /**
-   * Removes a keyspace and its data. Partitioned nodes that hold a shard's quorum keep serving it
-   * to their own callers until they learn of the removal. The keyspace's transactions finish first.
+   * Removes a keyspace and its data, after its transactions have finished. Once this resolves, calls
+   * on it fail on every node and client. Only members that are cut off with a shard's quorum keep
+   * serving it until they learn of the removal.
    *
    * @param name - The keyspace's name.
    * @throws `SHARD_BUSY` if one of them is waiting for an unavailable shard.
@@ -297,9 +300,10 @@ export class RaftKVFunctions {
    * @throws `INVALID_POLICY` or `NO_SUCH_KEYSPACE`.
    */
   async setKeyspacePolicy(name: string, policy: Policy): Promise<void> {
+    const own = copyOptions(policy);
     const service = await this.serviceToChange();
     checkKeyspaceName(name);
-    await service.setPolicy(name, checkPolicy(policy));
+    await service.setPolicy(name, checkPolicy(own));
   }
 
   /**
@@ -313,9 +317,10 @@ export class RaftKVFunctions {
    *   raft-kv.
    */
   async setKeyspaceOptions(name: string, options: GroupOptions): Promise<void> {
+    const own = copyOptions(options);
     const service = await this.serviceToChange();
     checkKeyspaceName(name);
-    await service.setOptions(name, checkGroupOptions(options));
+    await service.setOptions(name, checkGroupOptions(own));
   }
 
   /**
@@ -477,8 +482,8 @@ export class RaftKVFunctions {
 
   private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<number> {
     const argument = copyValue(arg);
-    const service = await this.endpoint.access();
     const call = resolveCallOptions(options);
+    const service = await this.endpoint.access();
     if (this.endpoint.isClient) await this.endpoint.remote().catchUp(call);
     return service.commandOnAllKeys(shard, argument, call);
   }
@@ -552,10 +557,11 @@ export class RaftKVFunctions {
     name: string,
     module: unknown,
     hook: unknown,
-    policy: Policy,
-    raftOptions: RaftOptions | undefined,
+    givenPolicy: Policy,
+    givenOptions: RaftOptions | undefined,
     hosted?: BuiltInId,
   ): Promise<void> {
+    const [policy, raftOptions] = [copyOptions(givenPolicy), copyOptions(givenOptions)];
     const access = await this.endpoint.access();
     checkKeyspaceName(name);
     checkModule(module, hook);

@@ -114,8 +114,10 @@ export class Cache {
     checkString("key", key);
     const { lifetime, tags } = this.resolveOptions(options);
     const size = this.evictor?.sizeOf(key, value);
+    const isSentNow = tags.length === 0 && this.unsent.last(key) === undefined;
+    const own = isSentNow ? value : copyValue(value);
     const set = (versions: Entry["tags"]) =>
-      ({ type: "set", entry: entryOf(randomUUID(), value, versions), lifetime, size }) as const;
+      ({ type: "set", entry: entryOf(randomUUID(), own, versions), lifetime, size }) as const;
     try {
       await this.change(key, tags.length === 0 ? set([]) : this.versions(tags, lifetime).then(set));
     } catch (error) {
@@ -168,7 +170,9 @@ export class Cache {
       remedy: "To remove only some entries, tag them and call invalidate(tag).",
       isHandler: true,
     });
-    await this.keyspace.commandOnAllKeys({ type: "clear" });
+    const clear = () => this.keyspace.commandOnAllKeys({ type: "clear" });
+    const unsent = this.unsent.all();
+    await (unsent === undefined ? clear() : this.keyspace.beforeClose(unsent.then(clear)));
   }
 
   /**

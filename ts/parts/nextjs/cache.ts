@@ -1,5 +1,6 @@
 /** The tag-aware cache shared by the two Next.js adapters. */
 import { createHash } from "node:crypto";
+import { copyOptions } from "../../base/copy-options.ts";
 import { checkOptions } from "../../base/validation.ts";
 import { type CallOptions, type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
@@ -80,7 +81,8 @@ export class NextCache {
   /** @throws `INVALID_OPTION` */
   constructor(name: string, options: LocalReadsOptions) {
     checkOptions(options, ["kv", "policy", "localReads"]);
-    this.open = () => openPart(name, nextCacheModule, options, ["localReads"]);
+    const own = copyOptions(options);
+    this.open = () => openPart(name, nextCacheModule, own, ["localReads"]);
   }
 
   /** Reads an entry, checking its own tags and `tags`. An unreachable cache is a miss. */
@@ -120,7 +122,8 @@ export class NextCache {
   /** Stores an entry. Does nothing if the cache is unreachable. */
   async set(key: string, given: NewEntry): Promise<void> {
     if (isBuilding()) return;
-    const { content, tags, version, expire, replacesPrerendered = false } = given;
+    const { content, version, expire, replacesPrerendered = false } = given;
+    const tags = copyOptions(given.tags);
     const lifetime = Math.min((expire ?? Number.POSITIVE_INFINITY) * 1000, LIFETIME_MS_MAX);
     try {
       await this.write(async (keyspace) => {
@@ -136,7 +139,8 @@ export class NextCache {
   }
 
   /** Expires entries with any of these tags, immediately or after being stale for `seconds`. */
-  async revalidate(tags: readonly string[], seconds?: number): Promise<void> {
+  async revalidate(given: readonly string[], seconds?: number): Promise<void> {
+    const tags = copyOptions(given);
     const after = seconds === undefined ? {} : { after: seconds * 1000 };
     await this.write((keyspace) => keyspace.command(MARKS, { type: "mark", tags, ...after }));
   }

@@ -1,5 +1,6 @@
 /** The store's calls that select keys by order, and the index that they build on demand. */
 
+import { copyOptions } from "../../base/copy-options.ts";
 import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
 import {
   type Key,
@@ -52,7 +53,11 @@ export class StoreListing {
   }
 
   /** @param args - The arguments of `Store.entries`. */
-  async *entries(
+  entries(args: ArrayLike<unknown>): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
+    return this.iterate(copyOptions(args));
+  }
+
+  private async *iterate(
     args: ArrayLike<unknown>,
   ): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
     const { keyspace, lifecycle } = this;
@@ -67,9 +72,11 @@ export class StoreListing {
     }
   }
 
-  /** @param args - The arguments of `Store.count` or `Store.clear`, which the keyspace validates. */
-  select(action: "count" | "clear", args: readonly unknown[]): Promise<number> {
+  /** @param given - The arguments of `Store.count` or `Store.clear`, which the keyspace validates. */
+  select(action: "count" | "clear", given: readonly unknown[]): Promise<number> {
     const { keyspace } = this;
+    // The call is repeated once the index is built.
+    const args = copyOptions(given);
     const select = (): Promise<number> => Reflect.apply(keyspace[action], keyspace, args);
     return this.lifecycle.run(() => this.withIndex(select, Object(args[0]).signal));
   }
@@ -101,7 +108,7 @@ function optionsOf(method: string, args: ArrayLike<unknown>): ListOptions & { qu
   checkOptions(options, LIST_OPTIONS);
   const { values = true, ...others } = options as StoreListOptions;
   if (typeof values !== "boolean") throw invalidOption("values", values, "true or false");
-  return { ...others, query: (values ? "get" : undefined) as "get" };
+  return { ...copyOptions(others), query: (values ? "get" : undefined) as "get" };
 }
 
 /** Settles like `work`, or resolves when the signal aborts. */

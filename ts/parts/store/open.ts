@@ -1,5 +1,6 @@
 /** Opens a store, on an existing node or on one of its own. */
 
+import { copyOptions } from "../../base/copy-options.ts";
 import { invalidOption, isPlainObject } from "../../base/validation.ts";
 import {
   createNode,
@@ -65,7 +66,7 @@ export async function openStore<Value = unknown>(
     );
   }
   const { name = "store", policy, localReads, ordered, ...others } = options;
-  const own = { localReads, ordered, ...(policy !== undefined && { policy }) };
+  const own = { localReads, ordered, ...(policy !== undefined && { policy: copyOptions(policy) }) };
   // As for other parts, `kv: undefined` selects the default node. It never starts a second one.
   if ("kv" in others) return openOn(name, { ...others, ...own });
   const { zone = "default", ...nodeOptions } = others;

@@ -1,5 +1,6 @@
 /** The plain key-value store. */
 
+import { copyOptions } from "../../base/copy-options.ts";
 import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
 import type {
   AtomicOperation,
@@ -115,8 +116,10 @@ export class Store<Value = unknown> implements AsyncDisposable {
   ): Promise<(T | undefined)[]> {
     return this.lifecycle.run(async () => {
       if (!Array.isArray(keys)) throw invalidOption("The list of keys", keys, "an array");
-      const wanted = keys.slice();
-      const read = (key: Key) => this.keyspace.query(key, "get", options) as Promise<T>;
+      // The first batch is read at once.
+      const wanted = keys.map((key, at) => (at < READS_IN_FLIGHT_MAX ? key : copyOptions(key)));
+      const call = wanted.length > READS_IN_FLIGHT_MAX ? copyOptions(options) : options;
+      const read = (key: Key) => this.keyspace.query(key, "get", call) as Promise<T>;
       const values: (T | undefined)[] = [];
       for (let at = 0; at < wanted.length; at += READS_IN_FLIGHT_MAX) {
         const batch = wanted.slice(at, at + READS_IN_FLIGHT_MAX);
