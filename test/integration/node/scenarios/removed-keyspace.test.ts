@@ -89,7 +89,7 @@ it("an all-keys command on a merged shard waits for its node to learn the new ro
   routes.mockRestore();
   await node.kv.setKeyspacePolicy("kv", POLICY);
 
-  expect(await failure).toBeUndefined();
+  expect(await failure).toBe(keys.length);
   for (const key of keys) expect(await counters.query(key, "get")).toBe(2);
 });
 
