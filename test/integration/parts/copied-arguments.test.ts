@@ -218,7 +218,11 @@ const ROWS: Record<string, Row> = {
       await openQueue(name, { kv, policy }),
       await openStore({ kv, name: `${name}-store` }),
     ];
-    await call(queue, "add", value(), { id: "one", priority: 3, backoff: { type: "fixed", delay: 5 } });
+    await call(queue, "add", value(), {
+      id: "one",
+      priority: 3,
+      backoff: { type: "fixed", delay: 5 },
+    });
     await call(queue, "addMany", [{ data: value(), id: "many", priority: 2 }]);
     await call(store.atomic(), "enqueue", queue, value(), { id: "atomic", priority: 1 }).commit();
     await store.transaction((tx) => call(tx, "enqueue", queue, value(), { id: "callback" }));
