@@ -24,8 +24,6 @@ const VERIFY_CALL_MS = 20_000;
 const CALL = {
   report: "admin.report",
   deployment: "admin.deployment",
-  transactions: "admin.transactions",
-  leads: "admin.leads",
   quorums: "admin.quorums",
   members: "admin.members",
   details: "admin.details",
@@ -67,10 +65,10 @@ export interface NodeReport {
   readonly transactions: TransactionsView;
   /** For the groups in `leads` that have an ordered index, the hash below which it is complete. */
   readonly indexedBelow: ReadonlyMap<number, number>;
-  /** The stored bytes of the shards in `leads`. Older releases omit this and the next two. */
-  readonly shardBytes?: ReadonlyMap<number, number>;
-  readonly host?: string;
-  readonly traffic?: TrafficReport;
+  /** The stored bytes of the shards in `leads`. */
+  readonly shardBytes: ReadonlyMap<number, number>;
+  readonly host: string;
+  readonly traffic: TrafficReport;
 }
 
 /** Reports by node ID; `undefined` for a node that did not respond. */
@@ -136,9 +134,6 @@ export class NodeReports {
     const { calls } = context;
     calls.handle(CALL.report, ({ isPassive }) => this.report(isPassive === true));
     calls.handle(CALL.deployment, () => context.deployment());
-    // Only dashboards on version 0.2 make these two calls.
-    calls.handle(CALL.transactions, () => this.transactions());
-    calls.handle(CALL.leads, async () => this.leads());
     calls.handle(CALL.quorums, ({ groups }) => this.quorums(groups as readonly number[]));
     calls.handle(CALL.members, ({ groups }) => this.localMembers(groups as readonly number[]));
     calls.handle(CALL.details, () => context.details());
@@ -170,7 +165,7 @@ export class NodeReports {
     return this.hosts.get(node) ?? null;
   }
 
-  /** `undefined` for a node that does not answer, or runs an earlier release. No group is woken. */
+  /** `undefined` for a node that does not answer. No group is woken. */
   deployments(nodes: Iterable<number>): Promise<Map<number, DeploymentReport | undefined>> {
     return this.callNodes(nodes, CALL.deployment, {}, async () => this.context.deployment());
   }
@@ -252,11 +247,6 @@ export class NodeReports {
       }
       await pause(ADMIN_POLL_MS);
     }
-  }
-
-  private leads(): number[] {
-    const { host, storedGroups } = this.context;
-    return [...storedGroups()].filter((group) => host.replica(group)?.leading === true);
   }
 
   private async report(isPassive: boolean): Promise<NodeReport> {

@@ -24,7 +24,7 @@ export function isSchedule(value: unknown): value is Schedule {
 
 /**
  * Marks a keyspace in the directory as holding schedules, so that `status` can find them. Runs on
- * every open, which also covers keyspaces created by older releases.
+ * every open, which also covers keyspaces created before 0.3.0.
  */
 export async function markSchedules(ports: AdminPorts, keyspace: string): Promise<void> {
   if (ports.directory().keyspaces.get(keyspace)?.settings.holds === "schedules") return;

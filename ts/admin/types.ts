@@ -51,11 +51,8 @@ export interface StatusView {
   readonly keys: number;
   /** Load of all keyspaces in the last statistics interval. */
   readonly load: number;
-  /**
-   * Total memory and disk use of the responding nodes, and their lowest cache hit ratio. Older
-   * releases omit this.
-   */
-  readonly storage?: {
+  /** Total memory and disk use of the responding nodes, and their lowest cache hit ratio. */
+  readonly storage: {
     readonly memoryBytes: number;
     readonly diskBytes: number;
     readonly cacheHits: number | null;
@@ -63,8 +60,8 @@ export interface StatusView {
   /** The shard that is nearest to the automatic policy's byte limit, if any has that policy. */
   readonly fullestShard?: (StoredBytes & { readonly name: string }) | undefined;
   readonly transfers: readonly TransferView[];
-  /** The automatic policy's latest changes, oldest first. Older releases omit them. */
-  readonly decisions?: readonly DecisionView[];
+  /** The automatic policy's latest changes, oldest first. */
+  readonly decisions: readonly DecisionView[];
   /** Failing schedules are application errors and do not affect `healthy`. */
   readonly schedules: SchedulesView;
   /** Pending calls of retried hooks, by keyspace or group. Zero counts are omitted. */
@@ -75,11 +72,10 @@ export interface StatusView {
   readonly transactions?: TransactionsView | undefined;
   /**
    * Of the responding members and their clients, since those members started, and at least the sum
-   * of the listed clients. Older releases omit it.
+   * of the listed clients.
    */
-  readonly calls?: CallsView;
-  /** Older releases omit them. */
-  readonly clients?: ClientsView;
+  readonly calls: CallsView;
+  readonly clients: ClientsView;
 }
 
 /** Counts of the application's calls. A call counts once, however often it is retried. */
@@ -190,14 +186,14 @@ export type NodeState =
 /** A node. */
 export interface NodeView {
   readonly name: string;
-  /** Its machine's host name, or `null` until it has reported one. Older releases omit this. */
-  readonly host?: string | null;
+  /** Its machine's host name, or `null` until it has reported one. */
+  readonly host: string | null;
   readonly zone: string;
   /** Its advertised address, or `null` for a standalone node. */
   readonly address: string | null;
   readonly state: NodeState;
-  /** Whether it is too new for rebalancing (`nodeProbationPeriod`). Older releases omit this. */
-  readonly onProbation?: boolean;
+  /** Whether it is too new for rebalancing (`nodeProbationPeriod`). */
+  readonly onProbation: boolean;
   /** When it became unreachable, in ISO 8601, or `null`. */
   readonly unreachableSince: string | null;
   /** The version of raft-kv that it runs. */

@@ -41,7 +41,7 @@ describe("admin operations over HTTP", () => {
       ["backup/open", { keyspace: "kv", from: 2 ** 27 }],
       ["backup/open", { keyspace: "kv", from: -0.5 }],
       ["backup/open", { keyspace: "kv", number: "1", from: 0 }],
-      ["backup/next", { reading: "none" }],
+      ["backup/next", { reading: "none", pieces: 1 }],
       ["backup/close", {}],
       ["restore/begin", { keyspaces: "kv" }],
       ["restore/begin", { keyspaces: [null] }],
@@ -51,6 +51,8 @@ describe("admin operations over HTTP", () => {
     for (const [path, body] of wrong) {
       expect(await code(`/v1/${path}`, body), path).toBe("INVALID_ARGUMENT");
     }
+    // The CLIs of 0.1.0 and 0.2.0 (format 5) ask for no number of pieces.
+    expect(await code("/v1/backup/next", { reading: "none" })).toBe("CLUSTER_MISMATCH");
     expect(await code("/v1/backup/open", { keyspace: "kw", from: 0 })).toBe("NO_SUCH_KEYSPACE");
     const place = { keyspace: "kw", entries: "" };
     expect(await code("/v1/restore/place", place)).toBe("NO_SUCH_KEYSPACE");

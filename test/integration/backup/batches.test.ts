@@ -27,13 +27,13 @@ async function batchSizes(
   signal?: AbortSignal,
 ): Promise<number[]> {
   const piece = { count: 1, entries: new Uint8Array(BACKUP_PIECE_BYTES) };
-  const keyspaces = [{ name: "kv", policy: POLICY, replicas: 1 }];
+  const keyspaces = [{ name: "kv", policy: POLICY, replicas: 1, shards: [] }];
   const range = { shard: "kv_0", start: 0, end: HASH_END, index: 1, at: "", node: "" };
   const asked: number[] = [];
   let [now, left] = [0, 0];
   using _ = vi.spyOn(performance, "now").mockImplementation(() => now);
   const source: BackupSource = {
-    describe: async () => ({ clusterName: "shop", clusterId: null, keyspaces }),
+    describe: async () => ({ clusterName: "shop", clusterId: null, needsCut: false, keyspaces }),
     open: async () => {
       left = PIECES;
       return { ...range, reading: "", keys: left };
@@ -102,7 +102,7 @@ test("files are written and read in batches", async () => {
   expect([write.mock.calls.length, read.mock.calls.length]).toEqual([6, 5]);
 });
 
-test("bounded batches return the same chunks as the single reads of older releases", async () => {
+test("bounded batches return the same chunks as single reads", async () => {
   const { fleet, kv } = await openNode({ admin: { port: 0 } });
   const values = await kv.openKeyspace("kv", mapModule, null, POLICY);
   for (let key = 0; key < 200; key++) await values.command(key, { set: "x".repeat(20_000) });

@@ -50,7 +50,8 @@ class Shards implements BackupSource {
   }
 
   async describe() {
-    return { clusterName: "shop", clusterId: "id", keyspaces: KEYSPACES };
+    const keyspaces = KEYSPACES.map((keyspace) => ({ ...keyspace, shards: [] }));
+    return { clusterName: "shop", clusterId: "id", needsCut: false, keyspaces };
   }
 
   async open({ name: keyspace }: Registration, start: number) {

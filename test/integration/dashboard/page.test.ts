@@ -42,6 +42,8 @@ function viewAt(at: number): View {
       keyspaces: [],
       loadInterval: 1000,
     },
+    ...{ healthy: true, problems: [], warnings: [], queues: [], clients: { total: 0, shown: [] } },
+    storage: { memory: 0, disk: 0, hits: null },
     ...{ sample: sample(at, 0, 1, 1), marks: [], happenings: [] },
   };
 }
@@ -79,7 +81,6 @@ test("says when shards split", () => {
   expect(text({ maxShards: 4, maxKeysPerShard: 100, maxLoadPerShard: 50 })).toMatch(
     /splits above 100 keys or load 50 per second\.$/,
   );
-  expect(policyText(undefined, 1000)).toBe("");
   expect([0, 30_000, 2 ** 28].map(bytes)).toEqual(["0 B", "29 KiB", "256 MiB"]);
 });
 
@@ -100,6 +101,8 @@ test("lists joining members separately from voters", () => {
     name: "g",
     leader: "node-a",
     members: ["node-a", "node-b"],
+    joining: [],
+    leaving: [],
     state: "ok",
   } as const;
   expect(membersOf(group)).toBe("a, b");
@@ -126,7 +129,14 @@ test("segments cover the hash space, with or without aggregation", () => {
     { ...shard, name: "kv_0", start: 0, end: HASHES / 2, doing: null },
     { ...shard, name: "kv_64", start: HASHES / 2, end: HASHES, keys: null, doing: "split: fill" },
   ];
-  const keyspace = { name: "kv", count: 2, keys: null, shards: [low, high] };
+  const keyspace = {
+    name: "kv",
+    kind: null,
+    policy: "automatic" as const,
+    count: 2,
+    keys: null,
+    shards: [low, high],
+  };
   const one = segmentsOf(keyspace, sample(1, 0, 2, 4, HASHES / 2, 2, null), "keys");
   expect(one).toMatchObject([
     { key: "kv_0", value: 4, moves: false, title: "kv_0: 50 % of the hash range, 4 keys, load 2" },
@@ -196,8 +206,8 @@ test("slices summarise the heat map as rows", () => {
 });
 
 test("reports each problem once, and does not count moving groups", () => {
-  const node = { name: "node-x", zone: "z", address: null, voters: 0, leads: 0 };
-  const group = { name: "g", leader: null, members: [] };
+  const node = { name: "node-x", host: null, zone: "z", address: null, voters: 0, leads: 0 };
+  const group = { name: "g", leader: null, members: [], joining: [], leaving: [] };
   const moving: View = { ...viewAt(1), groups: [{ ...group, state: "moving" }] };
   expect(healthOf(moving)).toEqual({ text: "healthy, 1 group moving", level: "good" });
   const broken: View = {
@@ -206,10 +216,9 @@ test("reports each problem once, and does not count moving groups", () => {
     nodes: [{ ...node, health: "unreachable" }],
     groups: [{ ...group, state: "no leader" }],
   };
-  expect(problemsOf(broken)).toEqual(["x is unreachable.", "g has no leader."]);
-  expect(healthOf(broken)).toEqual({ text: "2 problems", level: "bad" });
   const listed: View = { ...broken, healthy: false, problems: ["group g has no leader"] };
   expect(problemsOf(listed)).toEqual(["Problem: group g has no leader."]);
+  expect(healthOf(listed)).toEqual({ text: "1 problem", level: "bad" });
   const open: View = { ...viewAt(1), warnings: ["the port is open"] };
   expect(warningsOf(open)).toEqual(["Warning: the port is open."]);
   expect([warningsOf(viewAt(1)), healthOf(open).level]).toEqual([[], "good"]);

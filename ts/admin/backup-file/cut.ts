@@ -48,7 +48,7 @@ export async function withCut<T>(
   const { cuts } = source;
   const { cluster, signal } = selection;
   if (cuts === undefined) return read(source);
-  if (cluster.needsCut !== true) {
+  if (!cluster.needsCut) {
     try {
       return await read(source);
     } catch (error) {

@@ -30,7 +30,7 @@ export const FRAME_HEADER_BYTES = 16;
 /** The maximum payload size. */
 export const FRAME_BYTES_MAX: number = WRITER_BYTES_MAX + 4;
 
-/** Whether a chunk must be streamed in parts. Older releases can neither receive nor read it. */
+/** Whether a chunk must be streamed in parts. */
 export function isLargeChunk(entries: Uint8Array): boolean {
   return entries.length + 4 > ARGUMENT_BYTES_MAX + BACKUP_PIECE_BYTES;
 }
@@ -40,13 +40,6 @@ export function hasLargeChunk(next: ChunkBatch | null): boolean {
   return (
     next !== null && [next, ...(next.further ?? [])].some(({ entries }) => isLargeChunk(entries))
   );
-}
-
-/** The error for an older release that requests a large chunk. */
-export function tooLargeForCaller(): RaftKVError {
-  const message =
-    "a value takes more than 16 MiB: upgrade the node and the CLI that make the backup";
-  return new RaftKVError("DATA_CLONE", message);
 }
 
 /** Content of a file's first frame. */

@@ -19,7 +19,7 @@ export async function makePrivateFolder(path: string): Promise<void> {
 }
 
 /**
- * Makes world-accessible paths, such as older releases' backups, owner-only. Group-only access is
+ * Makes world-accessible paths, such as backups from before 0.3.0, owner-only. Group-only access is
  * assumed to be deliberate. Paths whose mode cannot be changed are skipped.
  */
 export async function revokeWorldAccess(paths: readonly string[]): Promise<void> {

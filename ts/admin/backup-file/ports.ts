@@ -31,7 +31,7 @@ export function describeKeyspace(keyspace: KeyspaceDescription): KeyspaceDescrip
  */
 export interface Registration {
   readonly name: string;
-  /** Older releases omit this and match by name only. */
+  /** Without it, the name alone identifies the keyspace. */
   readonly number?: number | undefined;
 }
 
@@ -42,8 +42,7 @@ export interface NamedRange extends HashRange {
 
 /** A keyspace that may be saved. */
 export interface SourceKeyspace extends KeyspaceDescription, Registration {
-  /** Older releases omit this. */
-  readonly shards?: readonly NamedRange[];
+  readonly shards: readonly NamedRange[];
 }
 
 /** The cluster that is being backed up. */
@@ -51,8 +50,8 @@ export interface ClusterDescription {
   readonly clusterName: string;
   readonly clusterId: string | null;
   readonly keyspaces: readonly SourceKeyspace[];
-  /** Whether transactions are enabled, so ranges must come from a cut. Older releases omit this. */
-  readonly needsCut?: boolean;
+  /** Whether transactions are enabled, so ranges must come from a cut. */
+  readonly needsCut: boolean;
 }
 
 /** An open scan of a range, as of one index of its shard's log. */
@@ -82,7 +81,7 @@ export interface EntryChunk {
   readonly entries: Uint8Array;
 }
 
-/** A scan's next chunk, followed by `further` ones if requested. Older releases return only one. */
+/** A scan's next chunk, followed by `further` ones if requested. */
 export interface ChunkBatch extends EntryChunk {
   readonly further?: readonly EntryChunk[] | undefined;
   /** Whether this batch ends the scan. */
@@ -152,12 +151,12 @@ export interface PlacedEntries {
 
 /** A keyspace that is ready to be restored into. */
 export interface TargetKeyspace extends Registration {
-  /** It may have keys, and so conflicts. Older releases have no `check` and never set this. */
-  readonly needsCheck?: boolean;
+  /** It may have keys, and so conflicts. */
+  readonly needsCheck: boolean;
   /** Its keys depend on each other, so its module must know when they are being written. */
   readonly needsMarks?: boolean;
-  /** Whether the target has `hold` and `release`. Release 0.2.0 does not. */
-  readonly canHold?: boolean;
+  /** The CLI of 0.4.0 calls `hold` and `release` only if this is set. */
+  readonly canHold: true;
 }
 
 /** `"replace"` is `"start"` that also deletes the keys which the restored ones would contradict. */
@@ -177,7 +176,7 @@ export interface RestoreTarget {
   check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries>;
   /**
    * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
-   * value is skipped instead of being a conflict. Legacy shards and older releases ignore that.
+   * value is skipped instead of being a conflict. A legacy shard under 0.4.0 ignores that.
    */
   place(
     keyspace: Registration,

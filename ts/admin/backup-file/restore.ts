@@ -1,7 +1,12 @@
 /** Restores a backup. */
 import { RaftKVError } from "../../base/errors.ts";
 import { ABANDON_ADVICE, selectKeyspaces, toBackupError } from "./common.ts";
-import { describeKeyspace, type EntryChunk, type RestoreTarget } from "./ports.ts";
+import {
+  describeKeyspace,
+  type EntryChunk,
+  type RestoreTarget,
+  type TargetKeyspace,
+} from "./ports.ts";
 import { readChunks, verifyBackup } from "./reader.ts";
 import { sendChunks } from "./send-chunks.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
@@ -19,13 +24,12 @@ export async function restoreBackup(
   { keyspaces, overwrite = false, onProgress, signal }: RestoreOptions = {},
 ): Promise<RestoreView> {
   let isBegun = false;
-  let isHeld = false;
   try {
     const backup = await verifyBackup(directory, { onProgress, signal });
     const wanted = selectKeyspaces(backup.keyspaces, keyspaces, "the backup");
     const registered = await target.begin(wanted.map(describeKeyspace));
     const into = ({ name }: BackupKeyspace) =>
-      registered.find((it) => it.name === name) ?? { name };
+      registered.find((it) => it.name === name) as TargetKeyspace;
     const run = async (step: "check" | "place", list: readonly BackupKeyspace[]) => {
       const total = list.reduce((sum, { keys }) => sum + keys, 0);
       const results: RestoredKeyspace[] = [];
@@ -64,19 +68,18 @@ export async function restoreBackup(
     await run("check", mayConflict);
     signal?.throwIfAborted();
     isBegun = true;
-    isHeld = registered.some(({ canHold }) => canHold);
-    if (isHeld) await target.hold(registered, "restore");
+    await target.hold(registered, "restore");
     const view = await run("place", wanted);
     for (const keyspace of registered)
       if (keyspace.needsMarks) await target.mark(keyspace, "finish");
-    if (isHeld) await target.release(registered, "restore");
+    await target.release(registered, "restore");
     return view;
   } catch (thrown) {
     const error = toBackupError(signal, thrown);
     if (!isBegun) throw error;
     // Even if this chunk was not applied, others may have been.
     const { code, keyspace, action } = error;
-    const message = isHeld ? `${error.message.replace(/\.$/, "")}. ${STILL_HELD}` : error.message;
+    const message = `${error.message.replace(/\.$/, "")}. ${STILL_HELD}`;
     throw new RaftKVError(code, message, { cause: error, keyspace, action, outcome: "unknown" });
   }
 }

@@ -63,12 +63,10 @@ async function saveKeyspaces(
       onProgress?.({ step: "save", keyspace: keyspace.name, keys: keys + file.count, done });
     };
     const holes = lost.filter((shard) => shard.keyspace === keyspace.name);
-    const read = keyspace.shards?.filter(({ start }) =>
-      holes.every((hole) => hole.start !== start),
-    );
+    const read = keyspace.shards.filter(({ start }) => holes.every((hole) => hole.start !== start));
     for (let from = 0; from < HASH_END; ) {
       const hole = holes.find(({ start, end }) => start <= from && from < end);
-      const end = read?.find(({ start }) => start > from)?.start ?? HASH_END;
+      const end = read.find(({ start }) => start > from)?.start ?? HASH_END;
       const bounds = { start: from, end };
       if (hole === undefined)
         from = await saveRange(source, file, keyspace, bounds, reportProgress, signal);

@@ -23,14 +23,14 @@ export interface BackupRange {
   readonly lost?: true;
 }
 
-/** A saved keyspace with its option overrides, which older releases do not save. */
+/** A saved keyspace with its option overrides, which backups from before 0.3.0 may lack. */
 export interface BackupKeyspace extends GroupOverrides {
   readonly name: string;
   /** Its `SplitMergePolicy`. */
   readonly policy: { readonly [field: string]: number };
   /** Replicas of each shard. */
   readonly replicas: number;
-  /** The built-in part that the keyspace belongs to, if any. Older releases do not save this. */
+  /** The built-in part that the keyspace belongs to, if any. Backups from before 0.3.0 may lack it. */
   readonly builtIn?: { readonly kind: string; readonly version: number };
   /** Set if the members hosted that part for clients. */
   readonly isHosted?: true;

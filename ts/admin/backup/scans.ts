@@ -25,7 +25,7 @@ import { Refusal } from "../../replica/machine/machine.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
-import { hasLargeChunk, tooLargeForCaller } from "../backup-file/format.ts";
+import { hasLargeChunk } from "../backup-file/format.ts";
 import type { ChunkBatch, EntryChunk } from "../backup-file/ports.ts";
 import { filterChunk } from "../backup-file/range-filter.ts";
 
@@ -120,10 +120,9 @@ export class BackupScans {
     this.node = node;
     this.lastScanId = incarnation * IDS_PER_INCARNATION;
     calls.handle(CALL.open, ({ group, from }) => this.beginLocal(Number(group), Number(from)));
-    calls.handle(CALL.next, async ({ reading, pieces, acceptsLarge }) => {
-      const next = await this.nextLocal(Number(reading), Number(pieces ?? 1));
+    calls.handle(CALL.next, async ({ reading, pieces }) => {
+      const next = await this.nextLocal(Number(reading), Number(pieces));
       if (!hasLargeChunk(next)) return next;
-      if (acceptsLarge !== true) throw tooLargeForCaller();
       return { spooled: spool.hold(encodeValue(next)) } satisfies NextReply;
     });
     calls.handle(CALL.close, ({ reading }) => this.end(Number(reading)));
@@ -143,6 +142,7 @@ export class BackupScans {
   /** See `BackupSource.next`. @throws `NO_LEADER` if the scan has ended */
   async next(node: number, reading: number, pieces: number): Promise<ChunkBatch | null> {
     if (node === this.node) return this.nextLocal(reading, pieces);
+    // 0.4.0 sends a large chunk only with `acceptsLarge`.
     const message = { type: CALL.next, reading, pieces, acceptsLarge: true };
     const reply = (await this.callPeer(node, message)) as NextReply;
     if (reply === null || !("spooled" in reply)) return reply;

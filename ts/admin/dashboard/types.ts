@@ -42,7 +42,7 @@ export interface Latency {
   readonly p99: number | null;
 }
 
-/** Recent calls of the members and their clients. Older releases cover only the serving node. */
+/** Recent calls of the members and their clients. */
 export interface Rates {
   readonly commandsPerSecond: number;
   readonly queriesPerSecond: number;
@@ -50,15 +50,14 @@ export interface Rates {
   readonly inFlight: number;
   readonly command: Latency;
   readonly query: Latency;
-  /** Older releases omit the remaining fields. */
-  readonly localReadsPerSecond?: number;
-  readonly transactionsPerSecond?: number;
-  readonly failuresPerSecond?: number;
-  readonly transaction?: Latency;
+  readonly localReadsPerSecond: number;
+  readonly transactionsPerSecond: number;
+  readonly failuresPerSecond: number;
+  readonly transaction: Latency;
   /** The most frequent error code, if a call has failed. */
   readonly failureCode?: string;
   /** How many members are covered. */
-  readonly members?: number;
+  readonly members: number;
   /** Set while the other members are not polled, because nobody is viewing. */
   readonly isPartial?: true;
 }
@@ -100,8 +99,8 @@ export interface ClusterEvent {
 /** A node of the cluster, as the serving node sees it. */
 export interface NodeSummary {
   readonly name: string;
-  /** `null` until the node has reported it. Older releases omit it. */
-  readonly host?: string | null;
+  /** `null` until the node has reported it. */
+  readonly host: string | null;
   readonly zone: string;
   readonly address: string | null;
   readonly health: NodeView["state"] | "probation";
@@ -118,9 +117,9 @@ export interface GroupSummary {
   readonly leader: string | null;
   /** Nodes that vote in it now. */
   readonly members: readonly string[];
-  /** Pending membership changes. Older releases omit them. */
-  readonly joining?: readonly string[];
-  readonly leaving?: readonly string[];
+  /** Pending membership changes. */
+  readonly joining: readonly string[];
+  readonly leaving: readonly string[];
   readonly state: "ok" | "moving" | "new" | "removing" | "no leader";
 }
 
@@ -136,7 +135,7 @@ export interface ShardSummary {
   readonly load: number | null;
   /** Usage relative to the policy's thresholds. Above 1, the shard is due to split. */
   readonly filled: number;
-  /** Only under the automatic policy, once the leader has reported. Older releases omit it. */
+  /** Only under the automatic policy, once the leader has reported. */
   readonly stored?: StoredBytes | undefined;
   /** `null`: none, or none that the serving node knows of. */
   readonly leader: string | null;
@@ -156,11 +155,10 @@ export interface PolicyLimits {
 /** A keyspace. */
 export interface KeyspaceSummary {
   readonly name: string;
-  /** The kind of its built-in module, or `null` for an application's. Older releases omit it. */
-  readonly kind?: string | null;
-  /** Older releases omit it. */
-  readonly policy?: "automatic" | PolicyLimits;
-  /** The automatic policy's latest changes, oldest first. Older releases omit them. */
+  /** The kind of its built-in module, or `null` for an application's. */
+  readonly kind: string | null;
+  readonly policy: "automatic" | PolicyLimits;
+  /** The automatic policy's latest changes, oldest first. */
   readonly decisions?: readonly { readonly at: number; readonly text: string }[];
   /** How many shards there are; `shards` may list fewer. */
   readonly count: number;
@@ -171,7 +169,7 @@ export interface KeyspaceSummary {
 
 /** A queue. */
 export interface QueueSummary extends QueueView {
-  /** Omitted until the queue was read twice, and by older releases. */
+  /** Omitted until the queue was read twice. */
   readonly perSecond?: JobOutcomes;
 }
 
@@ -184,16 +182,16 @@ export interface NodeState {
   /** The serving node's readiness. */
   readonly ready: boolean;
   readonly reasons: readonly string[];
-  /** As in `status`. Version 0.2 omits it, and the problems that nodes and groups show. */
-  readonly healthy?: boolean;
-  readonly problems?: readonly string[];
-  /** Risks that do not affect health. Older releases omit them. */
-  readonly warnings?: readonly string[];
+  /** As in `status`. */
+  readonly healthy: boolean;
+  readonly problems: readonly string[];
+  /** Risks that do not affect health. */
+  readonly warnings: readonly string[];
   /** As in `status`. The view lists them among its events. */
   readonly decisions?: readonly { readonly at: string; readonly text: string }[];
   readonly nodes: readonly NodeSummary[];
-  /** The serving node's memory and disk bytes and cache hit ratio. Older releases omit this. */
-  readonly storage?: {
+  /** The serving node's memory and disk bytes and cache hit ratio. */
+  readonly storage: {
     readonly memory: number;
     readonly disk: number;
     readonly hits: number | null;
@@ -208,10 +206,9 @@ export interface NodeState {
   readonly transactions?: TransactionsView | undefined;
   /** The interval over which load is measured, in milliseconds. */
   readonly loadInterval: number;
-  /** Older releases omit them. */
-  readonly queues?: readonly QueueSummary[];
-  readonly clients?: ClientsView | undefined;
-  /** Omitted if there are none, and by older releases. */
+  readonly queues: readonly QueueSummary[];
+  readonly clients: ClientsView;
+  /** Omitted if there are none. */
   readonly schedules?: SchedulesView;
 }
 

@@ -1,13 +1,13 @@
 /**
- * Backup and restore routes. The client owns the files, and the node reads or writes a bounded
- * amount of entries per request, as base64 in JSON. A request with `pieces` gets a binary response,
- * because base64 would dominate a backup's event-loop time.
+ * Backup and restore routes, private to the CLI of this and the previous release. The CLI owns the
+ * files, and the node reads or writes a bounded amount of entries per request. A restore sends them
+ * as base64 in JSON. A backup gets them in binary, since base64 would dominate its event-loop time.
  */
 
 import { HASH_END } from "../../base/limits.ts";
 import { isRecord } from "../../base/validation.ts";
 import type { Spool } from "../../calls/rpc/spool.ts";
-import { hasLargeChunk, tooLargeForCaller } from "../backup-file/format.ts";
+import { outdatedError } from "../../cluster/placement/feature-level.ts";
 import type {
   BackupSource,
   CutHandle,
@@ -94,13 +94,8 @@ export function backupRoutes(
 
 async function next(source: BackupSource, body: Body): Promise<AdminResponse> {
   const reading = text(body, "reading");
-  const pieces = body.pieces === undefined ? undefined : number(body, "pieces");
-  const piece = await source.next(reading, pieces);
-  if (body.acceptsLarge !== true && hasLargeChunk(piece)) throw tooLargeForCaller();
-  if (pieces !== undefined) return { value: piece };
-  if (piece === null) return { json: { piece } };
-  const { count, entries } = piece;
-  return { json: { piece: { count, entries: Buffer.from(entries).toString("base64") } } };
+  if (body.pieces === undefined) throw outdatedError("this CLI");
+  return { value: await source.next(reading, number(body, "pieces")) };
 }
 
 function route(path: string, answer: Route["answer"]): Route {

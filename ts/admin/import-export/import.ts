@@ -80,14 +80,14 @@ export async function importRecords(
   let registration: Promise<TargetKeyspace> | undefined;
   let held: TargetKeyspace | undefined;
   const register = async (): Promise<TargetKeyspace> => {
-    const [known] = await target.begin([keyspace]);
+    const [known] = (await target.begin([keyspace])) as [TargetKeyspace];
     // A store has no jobs or alarms.
-    if (known?.canHold && keyspace.builtIn?.kind !== "store") {
+    if (keyspace.builtIn?.kind !== "store") {
       held = known;
       await target.hold([held], "import");
     }
-    if (known?.needsMarks) await target.mark(known, "start");
-    return known ?? keyspace;
+    if (known.needsMarks) await target.mark(known, "start");
+    return known;
   };
   const write = async ({ count, entries }: ImportChunk) => {
     // Registering late keeps an unreadable input from creating a keyspace.

@@ -10,11 +10,11 @@ import { busiest } from "./registry.ts";
  */
 export function sumCalls(reports: ReportsByNode): CallsView {
   const add = (sum: CallCounts, report: NodeReport | undefined) =>
-    addCounts(sum, report?.traffic?.counts ?? {});
+    addCounts(sum, report?.traffic.counts ?? {});
   const counted = callsView([...reports.values()].reduce(add, {}));
   const { shown } = mergeClients(reports);
   const total = (of: keyof CallsView) => {
-    const ofClients = shown.reduce((sum, client) => sum + (client[of] ?? 0), 0);
+    const ofClients = shown.reduce((sum, client) => sum + client[of], 0);
     return Math.max(counted[of], ofClients);
   };
   return {
@@ -28,11 +28,11 @@ export function sumCalls(reports: ReportsByNode): CallsView {
 
 /** Each client once, as the member that heard from it last describes it. */
 export function mergeClients(reports: ReportsByNode): ClientsView {
-  const lists = [...reports.values()].flatMap((report) => report?.traffic?.clients ?? []);
+  const lists = [...reports.values()].flatMap((report) => report?.traffic.clients ?? []);
   const newest = new Map<string, ClientView>();
   for (const client of lists.flatMap(({ shown }) => shown)) {
     const { uptimeSeconds = -1 } = newest.get(client.name) ?? {};
-    if ((client.uptimeSeconds ?? 0) > uptimeSeconds) newest.set(client.name, client);
+    if (client.uptimeSeconds > uptimeSeconds) newest.set(client.name, client);
   }
   const total = new Set(lists.flatMap(({ ids }) => ids)).size;
   return { total, shown: busiest([...newest.values()]) };

@@ -135,11 +135,11 @@ class NodeDashboardView implements DashboardNode {
     const byNode = new Map<number, Counters>();
     let inFlight = 0;
     for (const [node, report] of polled?.reports ?? []) {
-      if (report?.traffic === undefined || node === core.nodeId) continue;
+      if (report === undefined || node === core.nodeId) continue;
       byNode.set(node, report.traffic);
       inFlight += report.requestsInFlight;
     }
-    for (const client of polled?.status.clients?.shown ?? []) inFlight += client.inFlight ?? 0;
+    for (const client of polled?.status.clients.shown ?? []) inFlight += client.inFlight;
     // A shared process is no member. Its calls reach the members by report, like a client's.
     if (core.reporter === undefined) {
       byNode.set(core.nodeId, core.reports.counters());
@@ -229,7 +229,7 @@ function keyspaceOf(
   leaders: ReadonlyMap<string, string | null>,
   stored: ReadonlyMap<string, StoredBytes>,
   shardsMax: number,
-): KeyspaceSummary {
+): Omit<KeyspaceSummary, "kind"> {
   const doing = (lock: number | null) => {
     const workflow = lock === null ? undefined : workflows.get(lock);
     return workflow === undefined ? null : `${workflow.kind}: ${workflow.step}`;

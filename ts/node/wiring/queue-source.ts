@@ -15,7 +15,7 @@ export function builtInKindOf(
 ): string | null {
   const recorded = settings.builtIn?.kind ?? settings.holds;
   if (recorded !== undefined) return recorded;
-  // Older releases recorded no kind.
+  // Keyspaces from before 0.3.0 may have no recorded kind.
   const local = keyspaces.get(name);
   return local.predatesRemoval ? null : (builtInIdOf(local.module)?.kind ?? null);
 }

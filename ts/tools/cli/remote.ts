@@ -15,13 +15,9 @@ import type {
 } from "../../admin/backup-file/ports.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { chunksOf } from "../../calls/rpc/spool.ts";
+import { outdatedError } from "../../cluster/placement/feature-level.ts";
 import type { ConflictRule } from "../../shard/protocol/requests.ts";
 import { CallFailed, type Connection, StaleConnection } from "./connection.ts";
-
-/** The response of older releases, which always send one chunk in base64. */
-interface Base64Chunk {
-  readonly piece: { readonly count: number; readonly entries: string } | null;
-}
 
 /** The timeout for closing a scan after an interruption. */
 const CLOSE_TIMEOUT_MS = 1_000;
@@ -43,8 +39,10 @@ export class RemoteCluster implements BackupSource {
     this.server = server;
   }
 
-  describe(): Promise<ClusterDescription> {
-    return this.call("backup/describe", {});
+  async describe(): Promise<ClusterDescription> {
+    const cluster = await this.call<ClusterDescription>("backup/describe", {});
+    if (cluster.needsCut === undefined) throw outdatedError(this.server.address);
+    return cluster;
   }
 
   open(
@@ -55,16 +53,9 @@ export class RemoteCluster implements BackupSource {
     return this.call("backup/open", { keyspace: name, number, from, allowsPartial });
   }
 
-  async next(reading: string, pieces?: number): Promise<ChunkBatch | null> {
-    const next = await this.call<ChunkBatch | Base64Chunk | null>("backup/next", {
-      reading,
-      pieces,
-      acceptsLarge: true,
-    });
-    if (next === null || !("piece" in next)) return next;
-    const { piece } = next;
-    if (piece === null) return null;
-    return { count: piece.count, entries: new Uint8Array(Buffer.from(piece.entries, "base64")) };
+  next(reading: string, pieces = 1): Promise<ChunkBatch | null> {
+    // 0.4.0 sends a large chunk only with `acceptsLarge`.
+    return this.call("backup/next", { reading, pieces, acceptsLarge: true });
   }
 
   async close(reading: string): Promise<void> {
@@ -79,12 +70,10 @@ export class RemoteCluster implements BackupSource {
   get target(): RestoreTarget {
     return {
       begin: async (keyspaces: readonly KeyspaceDescription[]) => {
-        const begun = await this.call<{ readonly keyspaces?: readonly TargetKeyspace[] }>(
-          "restore/begin",
-          { keyspaces },
-        );
-        // Older releases omit the list.
-        return begun.keyspaces ?? [];
+        type Begun = { readonly keyspaces?: readonly TargetKeyspace[] };
+        const begun = await this.call<Begun>("restore/begin", { keyspaces });
+        if (begun.keyspaces?.every(({ canHold }) => canHold)) return begun.keyspaces;
+        throw outdatedError(this.server.address);
       },
       hold: (keyspaces, by) => this.call("restore/hold", { keyspaces, by }),
       release: (keyspaces, by) =>

@@ -9,13 +9,13 @@ import { type Column, Table } from "./table.ts";
 export class Clients {
   private readonly table = new Table<ClientView>("Clients", [
     { title: "Host", kind: "mono", text: ({ host, name }) => host || name },
-    { title: "Process", kind: "mono", text: ({ pid }) => String(pid ?? "–") },
+    { title: "Process", kind: "mono", text: ({ pid }) => String(pid) },
     countColumn("Calls / s", "callsPerSecond"),
     {
       title: "Failures",
       kind: "number",
       fill: (cell, { failures }) => {
-        setText(cell, failures === undefined ? "–" : compact(failures));
+        setText(cell, compact(failures));
         setClass(cell, failures ? "number problem" : "number");
       },
     },
@@ -24,16 +24,12 @@ export class Clients {
     {
       title: "Local reads",
       kind: "number",
-      text: ({ localReads = 0, queries }) => (queries ? percent(localReads / queries) : "–"),
+      text: ({ localReads, queries }) => (queries ? percent(localReads / queries) : "–"),
     },
     countColumn("Transactions", "transactions"),
     { title: "Kind", kind: "secondary", text: ({ kind }) => kind },
-    { title: "Version", kind: "secondary", text: ({ version }) => version ?? "older" },
-    {
-      title: "Connected for",
-      kind: "number",
-      text: ({ uptimeSeconds: seconds }) => (seconds === undefined ? "–" : age(1000 * seconds)),
-    },
+    { title: "Version", kind: "secondary", text: ({ version }) => version },
+    { title: "Connected for", kind: "number", text: (it) => age(1000 * it.uptimeSeconds) },
   ]);
 
   constructor() {
@@ -41,16 +37,13 @@ export class Clients {
     makeScrollable(byId("clients-table"), "List of clients");
   }
 
-  update({ clients: { total, shown } = { total: 0, shown: [] } }: View): void {
+  update({ clients: { total, shown } }: View): void {
     const all = total === 0 ? "None is connected." : `${count(total)} connected`;
     const some = `The busiest ${count(shown.length)} of ${count(total)}`;
     setText(byId("clients-count"), shown.length < total ? some : all);
     byId("clients-table").hidden = total === 0;
     const sorted = [...shown].sort(
-      (a, b) =>
-        (a.host ?? "").localeCompare(b.host ?? "") ||
-        (a.pid ?? 0) - (b.pid ?? 0) ||
-        a.name.localeCompare(b.name),
+      (a, b) => a.host.localeCompare(b.host) || a.pid - b.pid || a.name.localeCompare(b.name),
     );
     this.table.update(sorted, ({ name }) => name);
   }
@@ -60,9 +53,5 @@ function countColumn(
   title: string,
   field: "callsPerSecond" | "commands" | "queries" | "transactions",
 ): Column<ClientView> {
-  return {
-    title,
-    kind: "number",
-    text: ({ [field]: value }) => (value === undefined ? "–" : compact(value)),
-  };
+  return { title, kind: "number", text: (client) => compact(client[field]) };
 }

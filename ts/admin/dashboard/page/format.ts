@@ -24,7 +24,6 @@ export function bytes(value: number): string {
 
 /** Says when a keyspace's shards split. */
 export function policyText(policy: KeyspaceSummary["policy"], loadInterval: number): string {
-  if (policy === undefined) return "";
   if (policy === "automatic") {
     return "Automatic policy: a shard splits when it is full, or to relieve a busy leader.";
   }
@@ -65,8 +64,7 @@ export function stateName(state: JobState): string {
 }
 
 /** Names a keyspace's module. The stored kinds are phrases, such as "a queue". */
-export function kindName(kind: string | null | undefined): string {
-  if (kind === undefined) return "";
+export function kindName(kind: string | null): string {
   return kind === null ? "custom" : kind.replace(/^(?:a|the) /, "");
 }
 

@@ -54,10 +54,9 @@ export class Header {
   }
 }
 
-/** Unreachable members and those of older releases report no calls. */
+/** Unreachable members report no calls. */
 function coverageOf({ sample, nodes }: View): string {
   const { members, isPartial } = sample.rates;
-  if (members === undefined) return "Rates and latencies cover this node's requests only.";
   const isComplete = isPartial || members >= nodes.length;
   const covered = isComplete ? "all members" : `${members} of ${pluralize(nodes.length, "member")}`;
   return `Rates and latencies cover ${covered} and their clients.`;

@@ -1,19 +1,12 @@
 /** Describes the cluster's health. */
 import type { View } from "../types.ts";
-import { pluralize, shortName } from "./format.ts";
+import { pluralize } from "./format.ts";
 
 /** One message per problem. */
-export function problemsOf({ nodes, groups, reasons, healthy, problems = [] }: View): string[] {
+export function problemsOf({ groups, reasons, problems }: View): string[] {
   const lost = groups.filter(({ state }) => state === "no leader");
-  const gone = nodes.filter(({ health }) => health === "unreachable" || health === "purged");
-  // The CLI may serve this page for a node that leaves these out of its problems.
-  const unlisted = [
-    ...gone.map(({ name, health }) => `${shortName(name)} is ${health}.`),
-    ...lost.map(({ name }) => `${name} has no leader.`),
-  ];
   return [
     ...problems.map((problem) => `Problem: ${problem}.`),
-    ...(healthy === undefined ? unlisted : []),
     ...reasons
       .filter((reason) => lost.length === 0 || !reason.includes("have no leader"))
       .map((reason) => `This node: ${reason}.`),
@@ -21,7 +14,7 @@ export function problemsOf({ nodes, groups, reasons, healthy, problems = [] }: V
 }
 
 /** One message per warning. Warnings do not affect health. */
-export function warningsOf({ warnings = [] }: View): string[] {
+export function warningsOf({ warnings }: View): string[] {
   return warnings.map((warning) => `Warning: ${warning}.`);
 }
 

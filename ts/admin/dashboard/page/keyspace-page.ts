@@ -40,7 +40,7 @@ export class KeyspacePage {
     setText(byId("keyspace-title"), name);
     setText(byId("keyspace-meta"), keyspace === undefined ? "" : summaryOf(keyspace, view));
     byId("tabs").hidden = !mayExist;
-    const queue = view.queues?.find((one) => one.keyspace === name);
+    const queue = view.queues.find((one) => one.keyspace === name);
     byId("queue-tab").hidden = queue === undefined;
     const isAvailable = {
       shards: keyspace !== undefined,

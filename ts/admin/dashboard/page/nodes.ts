@@ -112,7 +112,6 @@ class NodePart {
 }
 
 function storageOf({ storage }: View): string {
-  if (storage === undefined) return "";
   const hits = storage.hits === null ? "" : `, cache hits ${percent(storage.hits)}`;
   return `memory ${compact(storage.memory)}B, disk ${compact(storage.disk)}B${hits}`;
 }

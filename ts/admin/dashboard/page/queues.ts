@@ -36,7 +36,7 @@ export class Queues {
     makeScrollable(byId("queue-list"), "List of queues");
   }
 
-  update({ queues = [] }: View): void {
+  update({ queues }: View): void {
     byId("queues").hidden = queues.length === 0;
     setText(byId("queues-count"), count(queues.length));
     const sorted = [...queues].sort((a, b) => rank(a) - rank(b));

@@ -67,8 +67,8 @@ function replicasOf(shard: string | undefined, { groups, nodes }: View): Replica
   if (group === undefined) return [];
   const roleOf = (node: string) => {
     if (node === group.leader) return "leader";
-    if (group.joining?.includes(node)) return "joining";
-    if (group.leaving?.includes(node)) return "leaving";
+    if (group.joining.includes(node)) return "joining";
+    if (group.leaving.includes(node)) return "leaving";
     return group.members.includes(node) ? "follower" : undefined;
   };
   return nodes.flatMap((node) => {

@@ -116,7 +116,7 @@ function rateTable(): Table<Sample> {
   const rate = (title: string, name: RateName): Column<Sample> => ({
     title,
     kind: "number",
-    text: ({ rates: { [name]: value } }) => (value === undefined ? "–" : compact(value)),
+    text: ({ rates: { [name]: value } }) => compact(value),
   });
   return new Table<Sample>("Rates and latencies over the last minutes, newest first", [
     { title: "Time", text: ({ at }) => clock(at) },

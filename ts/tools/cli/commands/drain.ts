@@ -2,7 +2,6 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import type { DrainView } from "../../../admin/types.ts";
 import { type CliCommand, EXIT } from "../command.ts";
-import { CallFailed, type Connection } from "../connection.ts";
 import { pluralize } from "../format.ts";
 import { ProgressBar } from "../progress.ts";
 
@@ -10,8 +9,7 @@ const POLL_MS = 200;
 /** The interval between progress messages when there is no progress bar. */
 const REPORT_MS = 5_000;
 
-/** Older releases omit `waitsForCode`. */
-function describeProgress({ left, waitsFor, waitsForCode = [] }: DrainView): string {
+function describeProgress({ left, waitsFor, waitsForCode }: DrainView): string {
   const groups = `${pluralize(left, "group")} left`;
   if (waitsForCode.length > 0) {
     return `${groups}; no other node has the code of ${waitsForCode.join(", ")}. Start a node that has it`;
@@ -19,17 +17,6 @@ function describeProgress({ left, waitsFor, waitsForCode = [] }: DrainView): str
   if (waitsFor.length === 0) return groups;
   const names = waitsFor.join(", ");
   return `${groups}; unreachable: ${names}. Start those nodes, or wait until they are replaced`;
-}
-
-/** Polls the progress. Older releases report it only on a repeated drain, which reverts an undo. */
-async function follow(server: Connection, node: string): Promise<DrainView> {
-  try {
-    return await server.call<DrainView>("drain", { node, wait: false, follow: true });
-  } catch (error) {
-    const isOlder = error instanceof CallFailed && error.message.includes('no argument "follow"');
-    if (!isOlder) throw error;
-    return server.call<DrainView>("drain", { node, wait: false });
-  }
 }
 
 export const drain: CliCommand = {
@@ -57,7 +44,8 @@ export const drain: CliCommand = {
     while (!view.done) {
       show();
       await sleep(POLL_MS);
-      view = await follow(server, view.node);
+      // Without `follow`, a repeated drain would revert a concurrent undo.
+      view = await server.call<DrainView>("drain", { node: view.node, wait: false, follow: true });
       if (view.done) show();
     }
     if (json) screen.json(view);

@@ -7,6 +7,7 @@ import type {
   ScheduleView,
   StatusView,
 } from "../../../admin/types.ts";
+import { outdatedError } from "../../../cluster/placement/feature-level.ts";
 import { type CliCommand, EXIT } from "../command.ts";
 import { bytes, compact, count, duration, pluralize, shortName, storedBytes } from "../format.ts";
 import type { Column, Line, Screen } from "../screen.ts";
@@ -23,6 +24,7 @@ export const status: CliCommand = {
     "Failed, lost and overdue schedules are listed first and do not affect the exit code.",
   async run({ server, screen, json }) {
     const view = await server.read<StatusView>("status");
+    if (view.calls === undefined) throw outdatedError(server.address);
     const code = view.healthy ? EXIT.good : EXIT.degraded;
     if (json) {
       screen.json(view);
@@ -47,21 +49,20 @@ export const status: CliCommand = {
       ],
       ["keys", `${count(view.keys)}, load ${compact(view.load)}`],
       ["served by", `${view.node}, raft-kv ${view.version}`],
+      ["storage", storageSummary(view.storage)],
     ];
-    if (view.storage !== undefined) rows.push(["storage", storageSummary(view.storage)]);
     if (view.fullestShard !== undefined) {
       const { name, ...stored } = view.fullestShard;
       rows.push(["fullest", `${name} stores ${storedBytes(stored)}, and splits above that`]);
     }
-    if (view.calls !== undefined) rows.push(["calls", callsSummary(view.calls)]);
-    if (view.clients?.total) rows.push(["clients", `${count(view.clients.total)} connected`]);
+    rows.push(["calls", callsSummary(view.calls)]);
+    if (view.clients.total > 0) rows.push(["clients", `${count(view.clients.total)} connected`]);
     const schedules = schedulesSummary(view.schedules);
     if (schedules !== null) {
       const { text, isTroubled } = schedules;
       rows.push(["schedules", screen.paint(text, isTroubled ? "red" : undefined)]);
     }
-    // Older releases omit this field.
-    const hooks = Object.entries(view.hookCallsWaiting ?? {});
+    const hooks = Object.entries(view.hookCallsWaiting);
     if (hooks.length > 0) {
       const text = hooks.map(([keyspace, calls]) => `${keyspace} ${count(calls)}`).join(", ");
       rows.push(["hooks", `pending calls: ${text}`]);
@@ -83,7 +84,7 @@ export const status: CliCommand = {
       screen.line(screen.paint(text, "yellow"));
     }
     printClients(screen, view.clients);
-    for (const { at, text } of view.decisions ?? []) {
+    for (const { at, text } of view.decisions) {
       screen.line(screen.paint(`${at.slice(0, 19)}Z `, "dim"), text);
     }
     printSchedules(screen, view.schedules);
@@ -98,27 +99,23 @@ function callsSummary({ commands, queries, failures }: CallsView): string {
 
 const CLIENT_COLUMNS: readonly Column<ClientView>[] = [
   { title: "CLIENT", value: ({ host, name }) => host || name },
-  { title: "PID", right: true, value: ({ pid }) => String(pid ?? "-") },
+  { title: "PID", right: true, value: ({ pid }) => String(pid) },
   { title: "KIND", value: ({ kind }) => kind },
-  { title: "CALLS/S", right: true, value: ({ callsPerSecond }) => figure(callsPerSecond) },
-  { title: "COMMANDS", right: true, value: ({ commands }) => figure(commands) },
-  { title: "QUERIES", right: true, value: ({ queries }) => figure(queries) },
-  { title: "COMMITS", right: true, value: ({ transactions }) => figure(transactions) },
+  { title: "CALLS/S", right: true, value: ({ callsPerSecond }) => compact(callsPerSecond) },
+  { title: "COMMANDS", right: true, value: ({ commands }) => compact(commands) },
+  { title: "QUERIES", right: true, value: ({ queries }) => compact(queries) },
+  { title: "COMMITS", right: true, value: ({ transactions }) => compact(transactions) },
   {
     title: "FAILURES",
     right: true,
-    value: ({ failures }) => figure(failures),
+    value: ({ failures }) => compact(failures),
     colour: ({ failures }) => (failures ? "red" : undefined),
   },
 ];
 
-function figure(value: number | undefined): string {
-  return value === undefined ? "-" : compact(value);
-}
-
 /** Prints the busiest clients. */
-function printClients(screen: Screen, view: ClientsView | undefined): void {
-  if (view === undefined || view.total === 0) return;
+function printClients(screen: Screen, view: ClientsView): void {
+  if (view.total === 0) return;
   const rows = view.shown.slice(0, CLIENT_ROWS_MAX);
   screen.line();
   screen.table(CLIENT_COLUMNS, rows, "");
@@ -137,10 +134,9 @@ function storageSummary({
 
 /** Summarises the schedule counts, or returns `null` if there are no schedules. */
 function schedulesSummary(
-  view: SchedulesView | undefined,
+  view: SchedulesView,
 ): { readonly text: string; readonly isTroubled: boolean } | null {
-  // Older releases omit the view.
-  if (view === undefined || view.total === 0) return null;
+  if (view.total === 0) return null;
   const { total, lookedAt, inTrouble } = view;
   const parts = [
     count(total),
