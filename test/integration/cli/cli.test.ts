@@ -59,6 +59,27 @@ describe("on a node", () => {
     expect(await store.get(["users", 1])).toBeUndefined();
   });
 
+  test("a listed key names the same key, with or without its quotes", async () => {
+    const { node, run } = await openNode();
+    const store = await openStore({ kv: node.kv });
+    await store.set("42", "old");
+    expect((await run("keys", "store")).output).toBe('"42"\n');
+    const refused = [
+      [["set", "store", "42", "other"], `write '"42"'`],
+      [["command", "store", "42", '{"type":"set","value":1}'], `write '"42"'`],
+      [["set", "store", "k", "1", "--ttl", String(Date.now())], "looks like a timestamp"],
+    ] as const;
+    for (const [args, remedy] of refused) {
+      const { code, errors } = await run(...args, "--yes");
+      expect([code, errors]).toEqual([2, expect.stringContaining(remedy)]);
+    }
+    await run("set", "store", '"42"', "new", "--yes");
+    expect([await store.get("42"), await store.count()]).toEqual(["new", 1]);
+    await store.set(42, "old");
+    await run("set", "store", "42", "number", "--yes");
+    expect(await store.getMany(["42", 42])).toEqual(["new", "number"]);
+  });
+
   test("every read-only command prints a table, or JSON with --json", async () => {
     const { node, run } = await openNode();
     const name = await node.fleet.nodeName();

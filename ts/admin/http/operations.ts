@@ -199,10 +199,12 @@ function idOf({ idempotencyKeys: [header, ...others] = [] }: AdminRequest): stri
   );
 }
 
-/** Also parses numbers from the query string. */
+/** Also parses integers from the query string. Other text, such as `1.000`, is not a number. */
 function numberOf(value: Json | undefined): number | undefined {
   if (value === undefined) return undefined;
-  return typeof value === "string" && value.trim() !== "" ? Number(value) : (value as number);
+  return typeof value === "string" && /^\s*-?\d+\s*$/.test(value)
+    ? Number(value)
+    : (value as number);
 }
 
 function flagOf(name: string, value: Json | undefined): boolean | undefined {

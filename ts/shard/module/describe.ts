@@ -5,7 +5,7 @@ import { copyString } from "../../replica/machine/thrown.ts";
 /** Longer keys and error messages are truncated. */
 const SHOWN_CHARACTERS_MAX = 200;
 
-/** Formats a key for a message. */
+/** Formats a key for a message, as the tagged JSON that the CLI and the HTTP API read. */
 export function describeKey(key: unknown): string {
   try {
     return shorten(keyText(key));
@@ -43,7 +43,8 @@ export function describeValue(value: unknown): string {
     if (Array.isArray(value)) return `an array of ${value.length}`;
     if (typeof value === "object") return "an object";
     if (typeof value === "function") return "a function";
-    return shorten(`the ${typeof value} ${keyText(value)}`);
+    const text = typeof value === "string" ? JSON.stringify(value) : String(value);
+    return shorten(`the ${typeof value} ${text}${typeof value === "bigint" ? "n" : ""}`);
   } catch {
     return "something that cannot be shown";
   }
@@ -56,10 +57,19 @@ export function ignoreRejection(value: unknown): void {
 
 function keyText(key: unknown): string {
   if (typeof key === "string") return JSON.stringify(key);
-  if (typeof key === "bigint") return `${key}n`;
-  if (isUint8Array(key)) return `Uint8Array(${key.length})`;
-  if (Array.isArray(key)) return `[${key.slice(0, 8).map(keyText).join(", ")}]`;
-  return String(key);
+  if (typeof key === "bigint") return `{"$bigint":"${key}"}`;
+  if (typeof key === "number" && !Number.isFinite(key)) return `{"$number":"${key}"}`;
+  if (isUint8Array(key)) {
+    return `{"$bytes":"${Buffer.from(key.subarray(0, SHOWN_CHARACTERS_MAX)).toString("base64")}"}`;
+  }
+  if (!Array.isArray(key)) return String(key);
+  // Whatever is left out here would be cut off anyway, with a mark.
+  let text = "";
+  for (const part of key) {
+    if (text.length > SHOWN_CHARACTERS_MAX) break;
+    text += `${text === "" ? "" : ", "}${keyText(part)}`;
+  }
+  return `[${text}]`;
 }
 
 function shorten(text: string): string {

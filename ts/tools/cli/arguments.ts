@@ -55,7 +55,7 @@ export function readArguments(command: CliCommand, words: readonly string[]): Pa
   try {
     read = parseArgs({ args, options, allowPositionals: true, strict: true });
   } catch (error) {
-    throw new UsageError(explain(error, Object.keys(known)));
+    throw new UsageError(explain(error, Object.keys(known), command));
   }
   const given = read.positionals.map(unmarked);
   const values = Object.fromEntries(
@@ -198,10 +198,15 @@ function checkNotEmpty({ parameters }: CliCommand, given: readonly string[]): vo
   }
 }
 
-function explain(error: unknown, known: readonly string[]): string {
+function explain(error: unknown, known: readonly string[], { parameters }: CliCommand): string {
   const message = error instanceof Error ? (error.message.split(". ", 1)[0] ?? "") : String(error);
-  const unknown = /Unknown option '--?([^']+)'/.exec(message)?.[1];
+  // Only a name is repeated, because the word may be a private key.
+  const [, dashes, unknown] = /Unknown option '(--?)([\w-]*)/.exec(message) ?? [];
   if (unknown === undefined) return message;
-  const near = nearestName(unknown, known);
-  return `unknown option --${unknown}${near === null ? "" : `. Did you mean --${near}?`}`;
+  const near = dashes === "--" ? nearestName(unknown, known) : null;
+  const hints = [
+    ...(near === null ? [] : [`Did you mean --${near}?`]),
+    ...(parameters === "" ? [] : ["An argument that begins with a dash goes last, after --"]),
+  ];
+  return `unknown option ${dashes}${unknown}${hints.length === 0 ? "" : `. ${hints.join(" ")}`}`;
 }

@@ -51,7 +51,7 @@ export const dashboard: CliCommand = {
 
 function portOf(given: string | boolean | undefined): number {
   const port = Number(given ?? 0);
-  if (Number.isInteger(port) && port >= 0 && port <= 65_535) return port;
+  if (/^\d+$/.test(String(given ?? 0)) && port <= 65_535) return port;
   throw new UsageError("--port takes a number from 0 to 65535");
 }
 

@@ -1,68 +1,63 @@
 /** `raft-kv keys`, `get`, `set`, `delete`, `query` and `command`: keys and values as JSON. */
 
 import { mayBeStore } from "../../../admin/import-export/destination.ts";
-import { parseJson } from "../../../admin/input.ts";
 import type { Json, KeysView, StoredValue } from "../../../admin/types.ts";
-import { RaftKVError } from "../../../base/errors.ts";
-import { escapeControls, toPrintableJson } from "../../../base/escape.ts";
-import { VALUE_NESTING_MAX } from "../../../base/limits.ts";
-import { TIME_MS_MAX } from "../../../base/validation.ts";
+import { messageOf, RaftKVError } from "../../../base/errors.ts";
+import { checkDuration } from "../../../base/validation.ts";
 import { type CliCommand, EXIT, type Invocation, UsageError } from "../command.ts";
-import { withOutcome } from "../connection.ts";
+import { CallFailed, withOutcome } from "../connection.ts";
 import { RemoteCluster } from "../remote.ts";
 import { stdoutClosed } from "../signals.ts";
+import { keyAsJson, keyAsWord, readCount, readKey, readValue } from "../words.ts";
 
 const AS_JSON =
   "KEY and ARGUMENT are JSON; a plain word is a string, and malformed JSON is rejected.\n" +
   "Other types are written " +
   'with a tag: {"$bigint":"12"}, {"$bytes":"AQID"},\n' +
   '{"$date":"2026-11-25T00:00:00Z"}, {"$map":[["key","value"]]}, {"$set":[1,2]}.\n' +
-  "The string 5 is '\"5\"'.";
-
-/** Enough for any value (a `$map` takes three JSON levels), yet safe to serialize. */
-const JSON_NESTING_MAX = 4 * VALUE_NESTING_MAX;
-
-/** Any object, array or string, also truncated or in the single quotes that cmd.exe passes on. */
-const JSON_LIKE_ARGUMENT = /^\s*['‘]?(?:[{"“]|\[(?![\w ]+\] *\w))/;
-/** Keys are never objects, so `{user}:1` is a string, and so are `[::1]` and `[eu]:1`. */
-const JSON_LIKE_KEY =
-  /^\s*['‘]?(?:["“]|\{\s*["'$]|\[\s*["']|\[(?![\da-f]*:[\da-f:.]*\]).*\]['’]?\s*$)/is;
-
-/** Parses JSON, or treats a plain word as a string. @throws UsageError */
-function wordAsJson(word: string, looksLikeJson: RegExp): Json {
-  const explain = (reason: string) =>
-    `${word.slice(0, 60)} looks like JSON but is invalid (${reason}). Quote it for the shell, ` +
-    `as '{"limit":2}', or pass a string in double quotes, as '"[text]"'`;
-  let json: Json;
-  try {
-    json = parseJson(word, explain);
-  } catch (error) {
-    const { cause, message } = error as Error;
-    if (cause instanceof SyntaxError && !looksLikeJson.test(word)) return word;
-    throw new UsageError(escapeControls(message));
-  }
-  checkNesting(json, 0);
-  return json;
-}
-
-/** `JSON.stringify` overflows the stack on deep nesting. */
-function checkNesting(json: Json, depth: number): void {
-  if (typeof json !== "object" || json === null) return;
-  if (depth >= JSON_NESTING_MAX) {
-    throw new UsageError(
-      `the JSON is nested too deep: a value has ${VALUE_NESTING_MAX} levels at most`,
-    );
-  }
-  for (const part of Object.values(json)) checkNesting(part, depth + 1);
-}
+  "The string 5 is '\"5\"'. Put an argument that begins with a dash after --.";
 
 /** Builds a command or query request. An omitted argument reaches the module as `undefined`. */
-function callOf(words: readonly (string | undefined)[]): Readonly<Record<string, Json>> {
-  const [keyspace, key, argument] = words;
-  const call = { keyspace: keyspace as string, key: wordAsJson(key as string, JSON_LIKE_KEY) };
-  return argument === undefined
-    ? call
-    : { ...call, argument: wordAsJson(argument, JSON_LIKE_ARGUMENT) };
+async function callOf(invocation: Invocation): Promise<Readonly<Record<string, Json>>> {
+  const [keyspace, word, argument] = invocation.positionals as [string, string, string?];
+  const key = readKey(word);
+  const call = { keyspace, key, ...(argument !== undefined && { argument: readValue(argument) }) };
+  await checkQuotes(invocation, key);
+  return call;
+}
+
+/**
+ * A shell strips the quotes from a pasted `"42"`. Refuses the key that results if only the string
+ * exists, because a write would create a second key. @throws UsageError
+ */
+async function checkQuotes(
+  { server, positionals: [keyspace, word = ""] }: Invocation,
+  key: Json,
+): Promise<void> {
+  if (typeof key === "string") return;
+  const exists = (one: Json) =>
+    server.read<StoredValue>("get", { keyspace, key: one }).then(
+      ({ found }) => found,
+      (error: unknown) => {
+        if (error instanceof CallFailed && error.code === "INVALID_KEY") return false;
+        throw error;
+      },
+    );
+  if (!(await exists(word)) || (await exists(key))) return;
+  throw new UsageError(
+    `${keyspace} has no key ${word}, but it has the string ${keyAsJson(word)}: write ` +
+      `'${keyAsJson(word)}' in both quotes. To create the other key too, use import or the HTTP API`,
+  );
+}
+
+/** @throws UsageError */
+function readTtl(option: Invocation["options"][string]): number | undefined {
+  const ttl = readCount("ttl", option, "a number of milliseconds");
+  try {
+    return ttl && checkDuration("option --ttl", ttl);
+  } catch (error) {
+    throw new UsageError(messageOf(error));
+  }
 }
 
 function noSuchKey(keyspace: string | undefined, word: string | undefined, key: Json): string {
@@ -73,11 +68,13 @@ function noSuchKey(keyspace: string | undefined, word: string | undefined, key: 
 
 /** Runs one of the store's commands. Another module might take it for one of its own. */
 async function changeStore(
-  { server, confirm, positionals: [keyspace = ""] }: Invocation,
+  invocation: Invocation,
   question: string,
   key: Json,
   argument: Json,
 ): Promise<Json> {
+  const { server, confirm, positionals } = invocation;
+  const [keyspace = ""] = positionals;
   const cluster = await new RemoteCluster(server).describe();
   const found = cluster.keyspaces.find(({ name }) => name === keyspace);
   if (found === undefined) {
@@ -88,6 +85,7 @@ async function changeStore(
     const message = `keyspace ${keyspace} is not a store: change its keys with \`raft-kv command\``;
     throw new RaftKVError("INVALID_MODULE", message, { keyspace });
   }
+  await checkQuotes(invocation, key);
   await confirm(question);
   return server.call<Json>("command", { keyspace, key, argument }).catch(withOutcome);
 }
@@ -98,7 +96,7 @@ export const get: CliCommand = {
   summary: "print a key's stored value",
   details: `Shows the stored value without running the keyspace's code. Exits with 1 if there is no\nsuch key.\n\n${AS_JSON}`,
   async run({ server, screen, errors, json, positionals: [keyspace, key] }) {
-    const given = { keyspace, key: wordAsJson(key as string, JSON_LIKE_KEY) };
+    const given = { keyspace, key: readKey(key as string) };
     const stored = await server.read<StoredValue>("get", given);
     if (json) screen.json(stored);
     else if (stored.found) screen.json(stored.value);
@@ -116,15 +114,9 @@ export const set: CliCommand = {
   async run(invocation) {
     const { screen, json, options, positionals } = invocation;
     const [store, word, value] = positionals as [string, string, string];
-    const ttl = options.ttl === undefined ? undefined : Number(options.ttl);
-    if (ttl !== undefined && !(ttl >= 1 && ttl <= TIME_MS_MAX))
-      throw new UsageError("--ttl takes a number of milliseconds, 1 or more");
-    const key = wordAsJson(word, JSON_LIKE_KEY);
-    const write = {
-      type: "set",
-      value: wordAsJson(value, JSON_LIKE_ARGUMENT),
-      ...(ttl && { ttl }),
-    };
+    const ttl = readTtl(options.ttl);
+    const key = readKey(word);
+    const write = { type: "set", value: readValue(value), ...(ttl && { ttl }) };
     await changeStore(invocation, `Set ${word} in ${store}?`, key, write);
     if (json) screen.json({ set: true });
     return EXIT.good;
@@ -139,7 +131,7 @@ export const deleteKey: CliCommand = {
   async run(invocation) {
     const { screen, errors, json, positionals } = invocation;
     const [store, word] = positionals as [string, string];
-    const key = wordAsJson(word, JSON_LIKE_KEY);
+    const key = readKey(word);
     const question = `Delete ${word} from ${store}?`;
     const deleted = await changeStore(invocation, question, key, { type: "delete" });
     if (json) screen.json({ deleted });
@@ -153,8 +145,9 @@ export const query: CliCommand = {
   parameters: "KEYSPACE KEY [ARGUMENT]",
   summary: "run a query on a key",
   details: AS_JSON,
-  async run({ server, screen, positionals: given }) {
-    screen.json(await server.read<Json>("query", callOf(given)));
+  async run(invocation) {
+    const { server, screen } = invocation;
+    screen.json(await server.read<Json>("query", await callOf(invocation)));
     return EXIT.good;
   },
 };
@@ -164,9 +157,10 @@ export const command: CliCommand = {
   parameters: "KEYSPACE KEY [ARGUMENT]",
   summary: "run a command on a key",
   details: AS_JSON,
-  async run({ server, screen, positionals: given, confirm }) {
-    const [keyspace, key] = given;
-    const call = callOf(given);
+  async run(invocation) {
+    const { server, screen, positionals, confirm } = invocation;
+    const [keyspace, key] = positionals;
+    const call = await callOf(invocation);
     await confirm(`Run the command on ${key} of ${keyspace}?`);
     screen.json(await server.call<Json>("command", call).catch(withOutcome));
     return EXIT.good;
@@ -179,22 +173,18 @@ export const keys: CliCommand = {
   summary: "list a keyspace's keys, one per line",
   options: { limit: { type: "string", help: "N: maximum number of keys (default all)" } },
   details:
-    "Keys are listed in hash order. Strings are printed as they are, unless they contain line " +
-    "breaks or control characters. All other keys, and every key with --json, are printed as JSON.",
+    "Keys are listed in hash order, in the form that the other commands read. A string is printed " +
+    'as it is, unless it would be read as something else, such as "42". All other keys, and every ' +
+    "key with --json, are printed as JSON.",
   async run({ server, screen, json, positionals: [keyspace], options }) {
-    const limit = options.limit === undefined ? Number.POSITIVE_INFINITY : Number(options.limit);
-    if (!(limit >= 1)) throw new UsageError("--limit takes a number");
-    let left = limit;
+    let left = readCount("limit", options.limit) ?? Number.POSITIVE_INFINITY;
     for (let from: number | null = 0; from !== null && left > 0 && !stdoutClosed.aborted; ) {
       const page: KeysView = await server.call<KeysView>("keys", {
         keyspace,
         from,
         limit: Math.min(left, 1000),
       });
-      for (const key of page.keys.slice(0, left)) {
-        const isPlain = typeof key === "string" && !json && escapeControls(key) === key;
-        screen.line(isPlain ? key : toPrintableJson(key));
-      }
+      for (const key of page.keys.slice(0, left)) screen.line((json ? keyAsJson : keyAsWord)(key));
       left -= page.keys.length;
       from = page.next;
     }

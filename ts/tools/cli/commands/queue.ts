@@ -17,6 +17,7 @@ import { withOutcome } from "../connection.ts";
 import { count, duration, pluralize } from "../format.ts";
 import { StreamProgress } from "../progress.ts";
 import type { Column } from "../screen.ts";
+import { readCount } from "../words.ts";
 
 /** Jobs that `queue jobs` lists by default, and that it requests at a time. */
 const JOBS_DEFAULT = 100;
@@ -175,8 +176,7 @@ async function showJobs(
   if (!JOB_STATES.some((one) => one === state)) {
     throw new UsageError(`--state takes one of ${JOB_STATES.join(", ")}`);
   }
-  const limit = Number(options.limit ?? JOBS_DEFAULT);
-  if (!Number.isInteger(limit) || limit < 1) throw new UsageError("--limit takes a number from 1");
+  const limit = readCount("limit", options.limit) ?? JOBS_DEFAULT;
   const jobs: JobView[] = [];
   let cursor: string | undefined;
   do {

@@ -1,9 +1,10 @@
 /** `raft-kv top` */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { HotShard, TopView } from "../../../admin/types.ts";
-import { type CliCommand, EXIT, UsageError } from "../command.ts";
+import { type CliCommand, EXIT } from "../command.ts";
 import { compact, count } from "../format.ts";
 import type { Column, Line, Screen } from "../screen.ts";
+import { readCount } from "../words.ts";
 
 const REFRESH_MS = 1000;
 
@@ -39,8 +40,7 @@ export const top: CliCommand = {
     once: { type: "boolean", help: "print the table once" },
   },
   async run({ server, screen, json, options }) {
-    const limit = Number(options.limit ?? 20);
-    if (!Number.isInteger(limit) || limit < 1) throw new UsageError("--limit takes a number");
+    const limit = readCount("limit", options.limit) ?? 20;
     const fetchView = () => server.read<TopView>("top", { limit });
     const isLive = screen.isTerminal && !json && options.once !== true;
     if (isLive) return live(screen, fetchView);
