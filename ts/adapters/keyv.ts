@@ -1,6 +1,6 @@
 /** `raft-kv/keyv`: a store for keyv 5 and 6, and for packages built on it such as cache-manager. */
 import { EventEmitter } from "node:events";
-import { checkArguments, checkDuration, TIME_MS_MAX } from "../base/validation.ts";
+import { checkArguments, checkDuration, optionError, TIME_MS_MAX } from "../base/validation.ts";
 import type { LocalReadsOptions } from "../parts/index.ts";
 import { openValues, type Values } from "../parts/values.ts";
 import { mapInBatches } from "../parts/walk.ts";
@@ -15,14 +15,35 @@ import { mapInBatches } from "../parts/walk.ts";
 export class KeyvStore extends EventEmitter {
   /** keyv 5 iterates only over known dialects. The Redis iterator has the same signature. */
   readonly opts = { dialect: "redis", url: "" };
-  /** Set by keyv, which prefixes its keys with this and a colon. */
-  namespace: string | undefined;
   private readonly values: Values;
+  /** `null` until keyv has set it. */
+  private ownNamespace: string | undefined | null = null;
 
   /** @internal Created by `openKeyvStore`. */
   constructor(values: Values) {
     super();
     this.values = values;
+  }
+
+  /**
+   * Set by keyv 5, which prefixes its keys with this and a colon.
+   * @throws `INVALID_OPTION` if two Keyv instances with different namespaces share the store.
+   */
+  get namespace(): string | undefined {
+    return this.ownNamespace ?? undefined;
+  }
+
+  set namespace(namespace: string | undefined) {
+    const { ownNamespace: own } = this;
+    // `clear` is not told which instance calls it. Each instance listens for errors, so a single
+    // listener means that the only one is being renamed.
+    if (own !== null && own !== namespace && this.listenerCount("error") > 1) {
+      throw optionError(
+        `This store belongs to a Keyv with the namespace ${JSON.stringify(own ?? "")}, whose ` +
+          "clear() would delete the keys of another. Call openKeyvStore once for each Keyv.",
+      );
+    }
+    this.ownNamespace = namespace;
   }
 
   /**

@@ -21,7 +21,13 @@ const store = () => new KeyvStore(values) satisfies KeyvStoreAdapter;
 vitest.afterAll(() => cluster.close());
 
 keyvTestSuite(vitest, Keyv, store);
-keyvIteratorTests(vitest, Keyv, store);
+// One of these tests gives a store to two namespaces, which is refused. They share the keyspace.
+class KeyvWithOwnStore extends Keyv {
+  constructor(options: object) {
+    super({ ...options, store: store() });
+  }
+}
+keyvIteratorTests(vitest, KeyvWithOwnStore as typeof Keyv, store);
 
 it("supports multi-key operations and preserves their order", async () => {
   const keyv = new Keyv({ store: store(), namespace: "many" });
@@ -132,4 +138,26 @@ it("iterates over numeric keys of keyv 6", async () => {
   const keyv = new Keyv6({ store: await openKeyvStore("numbers", { kv }) });
   await keyv.set(5 as never, "five");
   expect((await keyv.iterator().next()).value).toEqual([5, "five"]);
+});
+
+it("refuses a second namespace on one store, so that clear cannot delete its keys", async () => {
+  const shared = await openKeyvStore("shared", { kv });
+  const cache = new Keyv({ store: shared });
+  cache.namespace = "cache";
+  const twin = new Keyv({ store: shared, namespace: "cache" });
+  for (const namespace of ["carts", ""])
+    expect(() => new Keyv({ store: shared, namespace })).toThrow("once for each Keyv");
+  const carts = new Keyv({ store: await openKeyvStore("shared", { kv }), namespace: "carts" });
+  await Promise.all([cache.set("page", "html"), carts.set("ada", "lamp")]);
+  await cache.clear();
+  expect(await Promise.all([twin.get("page"), carts.get("ada")])).toEqual([undefined, "lamp"]);
+});
+
+it("keeps the namespaces of keyv 6 apart on one store", async () => {
+  const shared = await openKeyvStore("shared-6", { kv });
+  const cache = new Keyv6({ store: shared, namespace: "cache" });
+  const carts = new Keyv6({ store: shared, namespace: "carts" });
+  await Promise.all([cache.set("ada", "html"), carts.set("ada", "lamp")]);
+  await cache.clear();
+  expect(await Promise.all([cache.get("ada"), carts.get("ada")])).toEqual([undefined, "lamp"]);
 });
