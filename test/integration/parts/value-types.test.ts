@@ -17,7 +17,7 @@ error.stack = "RangeError: too far";
 
 const VALUES: readonly unknown[] = [
   ...[null, true, -0, Number.NaN, 7n, "#1 ü€\ud800", [1, undefined], Object("boxed"), error],
-  ...[new Date(5), /a+/giu, new Map([[{ key: 1 }, new Set(["a"])]])],
+  ...[{ cleared: undefined }, new Date(5), /a+/giu, new Map([[{ key: 1 }, new Set(["a"])]])],
   ...[Buffer.from("abc"), new Uint8Array([1]), new Float64Array([0.5]), new ArrayBuffer(2)],
   ...[new DataView(new ArrayBuffer(3)), cyclic, [shared, shared]],
 ];

@@ -204,7 +204,7 @@ interface JsonWalk {
   hasRepeats: boolean;
 }
 
-/** Whether a value survives a JSON round trip, apart from `undefined` properties and identity. */
+/** Whether a value survives a JSON round trip, apart from identity. */
 function isJson(value: unknown, walk: JsonWalk): boolean {
   if (++walk.parts > JSON_PARTS_MAX) return false;
   switch (typeof value) {
@@ -231,10 +231,7 @@ function isJson(value: unknown, walk: JsonWalk): boolean {
   // Throws for an instance with private state, which JSON would drop.
   if (typeof value.constructor === "function" && value.constructor.name !== "Object")
     copyValue(value);
-  for (const name in value) {
-    const each = value[name];
-    if (each !== undefined && !isJson(each, walk)) return false;
-  }
+  for (const name in value) if (!isJson(value[name], walk)) return false;
   return true;
 }
 
