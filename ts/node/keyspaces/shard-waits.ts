@@ -143,6 +143,7 @@ export async function waitForMinShards(core: Core, current: () => KeyspaceEntry)
 /**
  * Waits for a move from memory to disk while it makes progress. Until it completes, losing one
  * in-memory shard would lose the whole keyspace.
+ * @throws `TIMEOUT` if it stalls
  */
 export async function waitUntilOnDisk(
   core: Core,
@@ -162,6 +163,6 @@ export async function waitUntilOnDisk(
     core.checkFollows();
   }
   const { name: keyspace } = current();
-  const message = `shards of keyspace ${keyspace} are still in memory: none of it is durable until they have moved`;
-  core.emitWarning(new RaftKVError("TIMEOUT", message, { keyspace }));
+  const message = `shards of keyspace ${keyspace} are still in memory: none of it is durable until they have moved. The move continues; repeat the call to wait for it`;
+  throw new RaftKVError("TIMEOUT", message, { keyspace });
 }

@@ -2,7 +2,9 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
+import { Deadline } from "../../../../ts/base/flow/deadline.ts";
 import { TargetConfirmations } from "../../../../ts/cluster/reconfiguration/target-confirmations.ts";
+import { RangeTransfer } from "../../../../ts/cluster/resharding/transfer.ts";
 import type { NodeOptions, RaftKVError, RaftKVNode } from "../../../../ts/index.ts";
 import {
   createTestCluster,
@@ -142,6 +144,35 @@ it("an in-memory keyspace writes no values to disk and can change durability whi
   await again.kv.setKeyspaceOptions("texts", MEMORY);
   await eventually("the shard in memory", async () => (await shardOf(again)) === "texts_0");
   expect(await again.kv.query("texts", "key", "get")).toBe("nobody finds this");
+});
+
+it("a move to disk rejects if it stalls, and a repeated call waits for it", async () => {
+  const node = await openNode({ dataDir: scratchDirectory() });
+  await node.kv.openKeyspace("texts", mapModule, null, { maxShards: 1 }, MEMORY);
+  const { copy } = RangeTransfer.prototype;
+  let resume: (() => void) | undefined;
+  using _copy = vi.spyOn(RangeTransfer.prototype, "copy").mockImplementationOnce(async function (
+    this: RangeTransfer,
+  ) {
+    await new Promise<void>((resolve) => {
+      resume = resolve;
+    });
+    return copy.call(this);
+  });
+  const move = () => node.kv.setKeyspaceOptions("texts", { durability: "fsync" });
+  const stalled = move();
+  const endStall = await eventually("the copy", () => resume);
+  {
+    using _late = vi.spyOn(Deadline.prototype, "isOver").mockReturnValue(true);
+    await expect(stalled).rejects.toMatchObject({
+      code: "TIMEOUT",
+      outcome: "unknown",
+      message: expect.stringContaining("still in memory"),
+    });
+  }
+  endStall();
+  await move();
+  expect(await shardOf(node)).toBe("texts_0b");
 });
 
 it("an in-memory keyspace opens only after the fleet has confirmed its shard's group", async () => {
