@@ -306,14 +306,9 @@ it("keeps the latest data when a partitioned process resends old data", () => {
 it("removes a large room's silent senders by heartbeat, and the room itself by TTL", () => {
   const context: CommandContext = { now: 0 } as CommandContext;
   let [room, size]: [Room | undefined, number] = [undefined, 0];
-  const send = (now: number, process: string, allowsTtl?: boolean) => {
-    const statements = [{ number: 1, member: process, data: {} }];
-    const heartbeat = {
-      process,
-      lease: LEASE,
-      statements,
-      ...(allowsTtl !== undefined && { allowsTtl }),
-    };
+  const send = (now: number, process: string) => {
+    const statements = [{ number: 1, member: process, data: {}, age: 0 }];
+    const heartbeat = { process, lease: LEASE, statements };
     [, , room, size] = presenceModule.command(
       room,
       size,
@@ -322,20 +317,15 @@ it("removes a large room's silent senders by heartbeat, and the room itself by T
       Object.assign(context, { now }),
     );
   };
-  for (let sender = 0; sender < 100; sender++) send(10, `${sender}`, false);
+  send(10, "0");
   expect(context).toEqual({ now: 10, alarms: { silent: 10 + LEASE } });
-  send(500, "last", true);
+  for (let sender = 1; sender < 100; sender++) send(10, `${sender}`);
+  send(500, "last");
   expect(context).toEqual({ now: 500, endsAt: 500 + LEASE });
   expect(size).toBe(101);
   expect([...membersOf(room!, 10 + LEASE).keys()]).toEqual(["last"]);
-  // An older sender keeps the TTL. An older member ends it, since as leader it would not renew it.
-  send(500, "last");
-  expect(context).toEqual({ now: 500, endsAt: 500 + LEASE });
-  send(500, "last", false);
-  expect(context).toEqual({ now: 500, alarms: { silent: 10 + LEASE } });
-  send(500, "last", true);
 
-  send(10 + LEASE, "last", false);
+  send(10 + LEASE, "last");
   expect([[...membersOf(room!).keys()], size]).toEqual([["last"], 1]);
   expect(context).toEqual({ now: 10 + LEASE, alarms: { silent: 10 + 2 * LEASE } });
 });

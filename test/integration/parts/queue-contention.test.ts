@@ -162,7 +162,7 @@ it("reports which jobs have ended, or that it cannot tell", () => {
   remove(2_049);
   expect(news()).toBeNull();
   for (const isFollowedByCommand of [false, true]) {
-    // A base-level leader keeps no ring.
+    // A leader of 0.2.0 kept no ring.
     const { endedNext, endedSeen } = head.state!;
     remove(1);
     Object.assign(head.state!, { endedNext, endedSeen });

@@ -48,6 +48,7 @@ export class QueueHarness {
   work(overrides: Partial<Extract<QueueCommand, { type: "work" }>>): WorkResult {
     const command = {
       type: "work",
+      worker: "",
       ends: NO_OUTCOMES,
       want: 0,
       lease: LEASE,

@@ -1,4 +1,4 @@
-/** A queue's rate and concurrency limits, and the head's rules for workers of older releases. */
+/** A queue's rate and concurrency limits. */
 import { expect, it, vi } from "vitest";
 import { type LimitChanges, openQueue } from "../../../ts/parts/index.ts";
 import { QueueConnection } from "../../../ts/parts/queue/connection.ts";
@@ -77,20 +77,6 @@ it("serves waiting workers in order, and passes over one that is gone", () => {
   queue.now += 250;
   expect(ask("c").jobs).toHaveLength(1);
   expect(queue.state?.limiter?.waiters).toEqual(["a", "b"]);
-});
-
-it("limits workers of older releases, and enforces timeouts for them", () => {
-  const { queue } = limited({ concurrency: 1 }, 0);
-  queue.add("slow", { timeout: 2_000, attempts: 1 });
-  queue.add("next");
-  const [slow, none] = queue.take(2);
-  expect([none, queue.wait]).toEqual([undefined, 1_000]);
-  const renew = () => queue.send({ type: "renew", tokens: [slow!.token], lease: LEASE });
-  queue.now += 1_999;
-  expect(renew()).toEqual([]);
-  queue.now += 1;
-  expect(renew()).toEqual([slow!.token]);
-  expect([queue.dead[0]?.[4], queue.wait]).toEqual([expect.stringContaining("JobTimeoutError"), 0]);
 });
 
 it("keeps an id for longer than the default, and does not archive one that was removed", () => {

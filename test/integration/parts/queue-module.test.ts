@@ -214,8 +214,6 @@ it("without an archive, rejects jobs when full", () => {
   queue.take(2_000);
   const small = [newJob("y", undefined)];
   expect(queue.send({ type: "add", jobs: small, isAgain: false })).toMatchObject({ numbers: null });
-  // A base-level producer is told that nothing can be paged out.
-  expect(queue.query("next page")).toBeNull();
 });
 
 it("passes the module check", () => {
@@ -235,7 +233,7 @@ it("passes the module check", () => {
         done: [[job, job]],
         failed: [[job + 1, job, "failed", null]],
       } as const;
-      return { type: "work", ends, want: 3, lease: LEASE };
+      return { type: "work", worker: "", ends, want: 3, lease: LEASE };
     },
     queries: ["wait", "counts", { dead: 10 }],
   });

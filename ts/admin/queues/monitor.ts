@@ -13,7 +13,7 @@ export interface QueueReading extends QueueView {
   readonly ageMs: number;
   /** That moment, by `performance.now()`. */
   readonly readAt: number;
-  /** `undefined` if they could not be read, or the leader runs an older release. */
+  /** `undefined` if they could not be read. */
   readonly totals: JobOutcomes | undefined;
 }
 

@@ -8,7 +8,7 @@ export interface VisitRecord {
   readonly number: number;
   readonly member: string;
   readonly data: object;
-  /** Milliseconds since the record was created. Older releases omit it. */
+  /** Milliseconds since the record was created. */
   readonly age?: number;
 }
 
@@ -20,8 +20,8 @@ export interface Heartbeat {
   readonly lease: number;
   /** The visits, oldest record first. */
   readonly statements: readonly VisitRecord[];
-  /** Whether every member renews a room's TTL, which a downgrade ends. Base-level senders omit it. */
-  readonly allowsTtl?: boolean;
+  /** Without it, a leader of 0.4.0 gives a large room no TTL. */
+  readonly allowsTtl?: true;
 }
 
 /** A visit record with its creation time. A member's latest record wins. */
@@ -62,7 +62,7 @@ const SUMMARY = "";
 export const presenceModule: ValuePerKey<Room, string, Heartbeat, null, null, Members> = {
   kind: "presence",
   builtInVersion: 1,
-  command(before, size, _name, { process, lease, statements, allowsTtl }, context) {
+  command(before, size, _name, { process, lease, statements }, context) {
     const room: Room = before ?? new Map();
     const summary = room.get(SUMMARY);
     const known = new Map(room.get(process)?.heard.map((heard) => [heard.number, heard]));
@@ -82,7 +82,7 @@ export const presenceModule: ValuePerKey<Room, string, Heartbeat, null, null, Me
     const hasTtl = context.endsAt !== undefined;
     const isDue = hasTtl && silent <= context.now;
     const visits = isDue ? removeSilent(room, context.now) : size + heard.length - known.size;
-    return storeRoom(room, visits, allowsTtl ?? hasTtl, context);
+    return storeRoom(room, visits, true, context);
   },
   alarm: (room, _size, _name, _alarm, context) =>
     storeRoom(room, removeSilent(room, context.now), false, context),
@@ -130,12 +130,12 @@ function removeSilent(room: Room, now: number): number {
 function storeRoom(
   room: Room,
   visits: number,
-  allowsTtl: boolean,
+  mayUseTtl: boolean,
   context: CommandContext,
 ): [result: null, load: number, next: Room | undefined, size: number] {
   if (room.size === 1) return [null, 1, undefined, 0];
   const { until, silent = until } = room.get(SUMMARY) as Sender;
-  const isLarge = allowsTtl && room.size >= CHUNKED_MAP_ENTRIES_MIN;
+  const isLarge = mayUseTtl && room.size >= CHUNKED_MAP_ENTRIES_MIN;
   context.alarms = isLarge ? undefined : { silent };
   context.endsAt = isLarge ? until : undefined;
   return [null, 1, room, visits];

@@ -30,8 +30,6 @@ export interface PresenceWatchOptions {
 
 const LEASE_MS_DEFAULT = 10_000;
 const LEASE_MS_MIN = 1_000;
-/** The feature level from which leaders renew a room's TTL. */
-const ROOM_TTL_LEVEL = 2;
 
 /**
  * Tracks who is online in rooms, such as chats or shared documents, with a little data per member.
@@ -155,10 +153,8 @@ export class Presence<Data extends object = Record<string, unknown>> {
   }
 
   private startHeartbeats(room: string): RoomSenders {
-    const send = (message: Heartbeat) => {
-      const allowsTtl = this.keyspace.supportsFeatureLevel(ROOM_TTL_LEVEL);
-      return this.keyspace.command(room, { ...message, allowsTtl });
-    };
+    const send = (message: Heartbeat) =>
+      this.keyspace.command(room, { ...message, allowsTtl: true });
     const beforeClose = (sent: Promise<void>) => this.keyspace.beforeClose(sent);
     const senders = new RoomSenders(
       (left) => new HeartbeatSender(this.lease, send, left, beforeClose),

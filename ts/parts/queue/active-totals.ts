@@ -1,7 +1,7 @@
 /**
  * Cached totals of a queue's active jobs, which save commands from scanning them.
  *
- * Heads of older releases may have outdated totals. Leasing or releasing a job always
+ * Heads from before 0.3.0 may have outdated totals. Leasing or releasing a job always
  * changes the last token or the active count, so those two fields reveal outdated totals.
  */
 

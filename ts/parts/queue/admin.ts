@@ -1,7 +1,7 @@
 /** The operations that inspect and edit a queue. They need no worker and start no timer. */
 import { pause } from "../../base/flow/deadline.ts";
 import { checkArguments, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
-import { CONTROL_LEVEL, type QueueKeyspace, type Transactor } from "./connection.ts";
+import type { QueueKeyspace, Transactor } from "./connection.ts";
 import { type Drained, Drainer } from "./drain.ts";
 import { clearDeadJobs, JobEditor } from "./edits.ts";
 import type { QueueCounts, QueueTotals } from "./head-queries.ts";
@@ -20,7 +20,7 @@ export interface JobInfo<Data = unknown> {
   readonly priority: number;
   /** The number of failed attempts. */
   readonly attempts: number;
-  /** Absent if an older release accepted the job. */
+  /** Absent if a release before 0.3.0 accepted the job. */
   readonly addedAt?: Date;
   /** When a delayed job becomes due. */
   readonly runAt?: Date;
@@ -57,7 +57,7 @@ export interface JobPage<Data = unknown> {
 export interface QueueStatus extends QueueCounts {
   /**
    * For how many milliseconds the oldest waiting job has been ready to run. `null` if no job is
-   * waiting, or older releases accepted the oldest ones.
+   * waiting, or releases before 0.3.0 accepted the oldest ones.
    */
   readonly oldestWaitingAge: number | null;
 }
@@ -258,7 +258,6 @@ export class QueueAdmin<Data = unknown> {
     });
     checkString("id", id);
     const { store } = this;
-    store.expectControl("Cancelling a job");
     this.flush();
     return store.keyspace.beforeClose(store.inOrder(id, () => this.editor.edit("cancel", id)));
   }
@@ -291,7 +290,7 @@ export class QueueAdmin<Data = unknown> {
    *
    * @param changes - The limits to change. `null` removes one.
    * @returns The queue's limits after the change.
-   * @throws `INVALID_OPTION`, `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
+   * @throws `INVALID_OPTION`, and the errors of `Keyspace.command`.
    * @example
    * ```ts
    * await mail.setLimits({ concurrency: 5, rate: { max: 100, duration: 60_000 } });
@@ -304,11 +303,7 @@ export class QueueAdmin<Data = unknown> {
       remedy: "Pass all limits in one object.",
     });
     const command = { type: "limit", changes: checkLimits(changes) } as const;
-    const { store } = this;
-    if (command.changes.concurrency || command.changes.rate) {
-      await store.keyspace.requireFeatureLevel(CONTROL_LEVEL);
-    } else store.expectControl("Changing a queue's limits");
-    return store.command<QueueLimits>(command);
+    return this.store.command<QueueLimits>(command);
   }
 
   /**
@@ -360,7 +355,7 @@ function checkCount(name: string, count: number, max: number): void {
   throw invalidOption(name, count, `a whole number from 1 to ${max}`);
 }
 
-/** A failure stays in the record when the job is retried, or fails again under an older release. */
+/** A failure stays in the record when the job is retried, or failed again before 0.4.0. */
 function isLast({ at, failures }: Failure, { state, diedAt, note }: Segment): boolean {
   if (state === "dead") return at === diedAt;
   return state !== "completed" && failures > 0 && failures === note?.[1];

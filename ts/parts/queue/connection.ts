@@ -15,8 +15,6 @@ import {
   withDefaults,
 } from "./job.ts";
 import type { QueueCommand, QueueQuery } from "./module.ts";
-import { PACKING_LEVEL } from "./packing.ts";
-import type { CanPack } from "./record.ts";
 
 /** A queue's keyspace. */
 export type QueueKeyspace = Keyspace<QueueKey, QueueCommand, unknown, QueueQuery, unknown>;
@@ -41,24 +39,14 @@ export const TERMINAL_CODES: ReadonlySet<string> = new Set([
   "NO_SUCH_KEYSPACE",
 ]);
 
-/**
- * The feature level of timeouts, `keepId`, limits, cancelling, postponing and draining. The first
- * three are stored, so they enable it. The others only need a leader that understands them.
- */
-export const CONTROL_LEVEL = 3;
-
-/** The pause after a failure to pack, which normally means that an older member remains. */
+/** The pause after a failure to pack. */
 const PACKING_RETRY_MS = 1_000;
 
 /** Typed access to the head and the other keys of a queue. */
 export class QueueConnection {
   readonly keyspace: QueueKeyspace;
-  readonly canPack: CanPack = () => this.keyspace.supportsFeatureLevel(PACKING_LEVEL);
   /** Validated options for the jobs that this handle adds. */
   defaults: DefaultJobOptions | undefined;
-  /** Set while `CONTROL_LEVEL` is being enabled for a job, which must not be sent before. */
-  protected enabling: Promise<void> | undefined;
-  private isEnabled = false;
   private readonly kv: Transactor;
   private packing: Promise<void> | undefined;
   private packAfter = 0;
@@ -68,32 +56,9 @@ export class QueueConnection {
     this.keyspace = keyspace;
   }
 
-  /** Validates and encodes a job. @throws `INVALID_OPTION`, `DATA_CLONE` or `UPGRADE_REQUIRED` */
+  /** Validates and encodes a job. @throws `INVALID_OPTION` or `DATA_CLONE` */
   newJob(data: unknown, given: JobOptions | undefined): NewJob {
-    const options = this.defaults === undefined ? given : withDefaults(given, this.defaults);
-    const job = newJob(data, options, this.canPack);
-    if (this.isEnabled || (options?.timeout ?? options?.keepId) === undefined) return job;
-    this.expectControl(options?.timeout ? "The option timeout" : "The option keepId");
-    if (this.enabling === undefined) void this.enable();
-    return job;
-  }
-
-  private async enable(): Promise<void> {
-    this.enabling = this.keyspace.requireFeatureLevel(CONTROL_LEVEL);
-    // The adds that wait for it report a failure, and the next job tries again.
-    this.isEnabled = await this.enabling.then(
-      () => true,
-      () => false,
-    );
-    this.enabling = undefined;
-  }
-
-  /** Checks that every member has `CONTROL_LEVEL`. @throws `UPGRADE_REQUIRED` */
-  expectControl(feature: string): void {
-    if (this.keyspace.supportsFeatureLevel(CONTROL_LEVEL)) return;
-    const message = `${feature} needs raft-kv 0.4.0 or later on every member. Upgrade them, or remove those that are gone for good.`;
-    const details = { keyspace: this.keyspace.name, outcome: "not applied" } as const;
-    throw new RaftKVError("UPGRADE_REQUIRED", message, details);
+    return newJob(data, this.defaults === undefined ? given : withDefaults(given, this.defaults));
   }
 
   /** Runs a command on the head. */
@@ -111,7 +76,7 @@ export class QueueConnection {
     return this.query({ ...request, dead: 0 });
   }
 
-  /** Packs the head's records if the cluster allows it. Never rejects: the head will ask again. */
+  /** Packs the head's records. Never rejects: the head will ask again. */
   async pack(): Promise<void> {
     if (performance.now() < this.packAfter) return;
     this.packing ??= this.packAll()
@@ -125,7 +90,6 @@ export class QueueConnection {
   }
 
   private async packAll(): Promise<void> {
-    await this.keyspace.requireFeatureLevel(PACKING_LEVEL);
     // Ends because the first command stops the head from storing further objects.
     while (await this.command<boolean>({ type: "pack" }));
   }

@@ -114,7 +114,6 @@ export class Drainer {
   async some(duration: number, cursor?: number): Promise<Drained> {
     const { store } = this;
     const until = performance.now() + duration;
-    store.expectControl("Draining a queue");
     const before = cursor ?? (await this.nextNumber());
     const drain = new Drain(store, before);
     while (!(await store.archive.lock.run(drain.step))) {

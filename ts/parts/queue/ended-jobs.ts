@@ -36,7 +36,7 @@ export function logGap(state: QueueState, now: number): void {
   state.endedNext = Math.max((state.endedNext ?? 0) + RING_SIZE + 1, Math.floor(now) * 1000);
 }
 
-/** Runs a command. A base-level leader does not keep the ring, so the head notices its changes. */
+/** Runs a command. A head from before 0.3.0 has no ring, so it notices the changes it missed. */
 export function withEndedLog<Result>(state: QueueState, now: number, run: () => Result): Result {
   if (state.endedSeen !== countEnded(state)) logGap(state, now);
   const result = run();

@@ -75,7 +75,7 @@ export interface HeadView {
   readonly hasObjects?: boolean | undefined;
   readonly idsVersion: number;
   readonly deadNext: number;
-  /** The number of the next job. Absent under a leader below `CONTROL_LEVEL`, as is `cancelled`. */
+  /** The number of the next job. */
   readonly next?: number;
   readonly cancelled?: CancelledJobs;
   readonly hasPages: boolean;
@@ -84,10 +84,8 @@ export interface HeadView {
   readonly segments: readonly Segment[];
   readonly retired?: RetiredIds;
   readonly state?: JobState | undefined;
-  /** These two are absent under a base-level leader. */
   readonly turnWait?: number | undefined;
   readonly ended?: EndedJobs;
-  /** Absent under a leader of an older release. */
   readonly totals?: QueueTotals;
   /** Whether `segments` was cut short. */
   readonly hasMore?: boolean;
@@ -185,7 +183,7 @@ function list(
   return { segments };
 }
 
-/** Returns when a segment's first job became runnable, unless an older release accepted it. */
+/** Returns when a segment's first job became runnable, unless a release before 0.3.0 accepted it. */
 export function readyAt({ note, records }: Segment): number | undefined {
   return note?.[3] || readRecord(records[0] as JobRecord).at;
 }

@@ -5,7 +5,6 @@ import { isUnrecoverable } from "./errors.ts";
 import {
   type Backoff,
   bytesOf,
-  type CanPack,
   type JobRecord,
   NO_SETTINGS,
   type Settings,
@@ -58,8 +57,8 @@ const DEFAULTABLE = ["delay", "priority", "attempts", "backoff", "keepResult", "
 export const JOB_OPTIONS: readonly string[] = ["id", ...DEFAULTABLE];
 
 /** Validates and encodes a job. @throws `INVALID_OPTION` or `DATA_CLONE` */
-export function newJob(data: unknown, options: JobOptions | undefined, canPack?: CanPack): NewJob {
-  if (options === undefined) return defaultJob(toRecord("data", data, canPack));
+export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
+  if (options === undefined) return defaultJob(toRecord("data", data));
   checkOptions(options, JOB_OPTIONS);
   const {
     id,
@@ -84,7 +83,7 @@ export function newJob(data: unknown, options: JobOptions | undefined, canPack?:
     ...(timeout !== null && { timeout: checkTimeout(timeout) }),
   };
   const isDefault = Object.keys(settings).length === 0;
-  const record = toRecord("data", data, canPack, isDefault ? NO_SETTINGS : settings);
+  const record = toRecord("data", data, undefined, isDefault ? NO_SETTINGS : settings);
   if (id === undefined && delay === 0 && priority === 0) return defaultJob(record);
   return [record, id ?? null, delay, priority];
 }

@@ -23,7 +23,7 @@ export interface LeaseRequest {
   readonly isClosing: boolean;
 }
 
-/** The place that all workers without a name share: older ones, and those that saw no limit. */
+/** The place that all workers share that wait without a name, because they saw no limit. */
 export const UNNAMED = "";
 
 /** A rate's duration is tracked in this many periods, which costs up to 2% of the rate. */

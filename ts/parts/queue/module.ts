@@ -40,7 +40,7 @@ import { type LimitChanges, leaseWithinLimits, limitWait, setLimits, UNNAMED } f
 import { detectObjects, packRecords } from "./packing.ts";
 import { awaitsTrial } from "./poison-jobs.ts";
 import type { JobRecord } from "./record.ts";
-import { emptyQueue, KIND, pad, type QueueState, rowsOf, tokenOf } from "./state.ts";
+import { emptyQueue, pad, type QueueState, tokenOf } from "./state.ts";
 import {
   add,
   awaitsDueJobs,
@@ -50,7 +50,6 @@ import {
   complete,
   DUPLICATE,
   drain,
-  enforceTimeout,
   expireCompleted,
   expireLeases,
   type FailedAttempt,
@@ -83,8 +82,6 @@ export interface IdCheck {
   readonly version: number;
   /** The ids that were found. */
   readonly taken: readonly string[];
-  /** Base-level leaders expect this. */
-  readonly freeze: 0;
 }
 
 /** Adds jobs. Returns an `AddResult`. */
@@ -94,22 +91,21 @@ interface AddCommand {
   readonly isAgain: boolean;
   /** Absent if no job has a custom id. */
   readonly check?: IdCheck;
-  /** Without this, a base-level leader assigns no tasks. */
-  readonly canMaintain?: true;
 }
 
 /** Reports outcomes and leases up to `want` jobs. Returns a `WorkResult`. */
-interface WorkCommand extends FromWorker {
+interface WorkCommand {
   readonly type: "work";
+  /** A random name. */
+  readonly worker: string;
   readonly ends: JobOutcomes;
   readonly want: number;
-  readonly canMaintain?: true;
   readonly lease: number;
   readonly isClosing?: boolean;
 }
 
 interface FromWorker {
-  /** A random name. Workers below `CONTROL_LEVEL` have none, and do not enforce timeouts. */
+  /** The worker's name. Without it, a leader of 0.4.0 enforces timeouts too. */
   readonly worker?: string;
 }
 
@@ -144,7 +140,7 @@ type HeadCommand =
   | { readonly type: "pause"; readonly isPaused: boolean }
   /**
    * Does what precedes every command. `skipsRestore` also ends a restore's hold, and `turn` runs
-   * `requestTurn`. Base-level leaders ignore both.
+   * `requestTurn`.
    */
   | { readonly type: "expire"; readonly skipsRestore?: true; readonly turn?: TurnRequest }
   | { readonly type: "create archive" }
@@ -178,22 +174,20 @@ export interface AddResult extends Assignment {
 
 /** The leased jobs, their token, and the milliseconds until the next poll. */
 export interface WorkResult extends Assignment {
-  /** Base-level workers expect this. */
-  readonly page: null;
   readonly token: number;
   readonly jobs: readonly LeasedJob[];
   readonly wait: number;
-  readonly isPaused?: boolean;
-  readonly isLimited?: boolean;
+  readonly isPaused: boolean;
+  readonly isLimited: boolean;
   /** The position in the ring of cancelled deliveries. */
   readonly cancelled?: number | undefined;
   /** The completed and failed jobs that the worker no longer held. */
-  readonly ignored?: readonly number[];
+  readonly ignored: readonly number[];
 }
 
 /**
  * Queries on the head for the polling delay, job counts, its dead letters or a view, and on other
- * keys for their value or summary. Base-level leaders need `dead` in a view.
+ * keys for their value or summary. Leaders of 0.4.0 need `dead` in a view.
  */
 export type QueueQuery =
   | "wait"
@@ -307,7 +301,6 @@ function headQuery(state: QueueState, query: QueueQuery, now: number): unknown {
   const waiter = waiterOf(query);
   if (waiter !== undefined) return pollDelay(state, waiter, now);
   if (query === "counts") return countsOf(state, now);
-  if (query === "next page") return null;
   if (query === "pages") return pageNames(state);
   if (
     typeof query !== "object" ||
@@ -332,12 +325,10 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
     case "work":
       return work(state, command, now);
     case "renew":
-      if (command.worker === undefined) enforceTimeouts(state, command.tokens, now);
       return renew(state, command.tokens, now + command.lease);
     case "progress": {
       const { job, token, progress, lease } = command;
       setProgress(state, job, token, progress);
-      if (command.worker === undefined) enforceTimeout(state, job, now);
       return lease !== undefined && renew(state, [token], now + lease).length === 0;
     }
     case "retry":
@@ -363,9 +354,6 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       return packRecords(state);
     case "move":
       return applyMove(state, command, now);
-    case "remove from page":
-    case "release":
-      return null;
     case "bring":
       return pageIn(state, command.name, command.jobs);
     default:
@@ -375,7 +363,7 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
 }
 
 function work(state: QueueState, command: WorkCommand, now: number): WorkResult {
-  const { worker = UNNAMED, want, lease, isClosing = false } = command;
+  const { worker, want, lease, isClosing = false } = command;
   const { done, failed, back } = command.ends;
   const ignored: number[] = [];
   for (const outcome of done) if (!complete(state, outcome, now)) ignored.push(outcome[0]);
@@ -386,16 +374,9 @@ function work(state: QueueState, command: WorkCommand, now: number): WorkResult 
     leaseJobs(state, count, lease, now),
   );
   const { isPaused, hasObjects, limiter, cancelledNext: cancelled } = state;
-  const tasks = { hasTask: assignTask(state, now), hasObjects, page: null };
+  const tasks = { hasTask: assignTask(state, now), hasObjects };
   const control = { isPaused, isLimited: limiter !== undefined, cancelled, ignored };
   return { token, jobs, wait: pollDelay(state, worker, now), ...control, ...tasks };
-}
-
-function enforceTimeouts(state: QueueState, tokens: readonly number[], now: number): void {
-  const held = new Set<unknown>(tokens);
-  for (const job of rowsOf(state, KIND.token)) {
-    if (held.has(tokenOf(state, job))) enforceTimeout(state, job, now);
-  }
 }
 
 /**

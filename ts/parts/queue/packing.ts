@@ -3,13 +3,10 @@
  * being chunked, so that every command rewrote all jobs and moves exceeded a transaction's size.
  *
  * The head therefore packs records that are not JSON into strings, and unpacks those that leave it.
- * A leader below `PACKING_LEVEL` could not read them, so a process first enables that level.
+ * It starts with a `pack` command, which also converts the objects that it holds by then.
  */
 import { bytesOf, type JobRecord, packRecord } from "./record.ts";
 import type { QueueState } from "./state.ts";
-
-/** The feature level that packing needs. */
-export const PACKING_LEVEL = 2;
 
 /** Bounds the log entry of one `packRecords`. */
 const PACKED_BYTES_MAX = 4 * 1024 * 1024;
@@ -25,7 +22,7 @@ export function storeRecord(state: QueueState, key: number, record: JobRecord): 
   state.hasObjects = true;
 }
 
-/** Notices objects that an older leader has stored: at first, and when they may block adds. */
+/** Notices objects that a leader before 0.3.0 has stored: at first, and when they may block adds. */
 export function detectObjects(state: QueueState): void {
   const isKnown =
     state.hasObjects || state.isPacking || (state.hasObjects === false && !state.isFull);

@@ -156,7 +156,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * @param options - The job's id, delay, priority and retry settings.
    * @returns The job's id and whether it was new, once it is durable.
    * @throws `OVERLOADED` if 256 MiB of this process's jobs are waiting to enter the queue.
-   * @throws `UPGRADE_REQUIRED` for `timeout` or `keepId` while a member runs an older release.
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async add(data: Data, options?: JobOptions): Promise<AddedJob> {
@@ -228,7 +227,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    *
    * @param data - Any storable value of up to 1 MiB. It is copied.
    * @param options - The job's id, delay, priority and retry settings.
-   * @throws `INVALID_OPTION` or `DATA_CLONE` if an argument is invalid, and `UPGRADE_REQUIRED`.
+   * @throws `INVALID_OPTION` or `DATA_CLONE` if an argument is invalid.
    * @example
    * ```ts
    * await kv.atomic().command(orders, 7, "place").command(...mails.addCommand({ order: 7 })).commit();
@@ -286,10 +285,8 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
     const { store, workers, lease } = this;
     const ports = {
       lease,
-      canPack: store.canPack,
       log: this.log,
       cancellations: store.cancellations,
-      expectControl: (feature: string) => store.expectControl(feature),
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
       flushAdds: () => this.flush(),
       untilWork: (signal: AbortSignal, waiter?: string) => store.untilWork(signal, waiter),
@@ -310,7 +307,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * Continues after a restore that was interrupted, or whose backup lacks keys, by abandoning the
    * missing jobs. Call it only when no restore is running.
    *
-   * @returns The number of keys missing from a backup of an older release.
+   * @returns The number of keys missing from a backup of 0.2.0 (format 5).
    * @throws The errors of `Keyspace.command`.
    */
   skipMissing(): Promise<number> {

@@ -26,7 +26,7 @@ export class JobFailedError extends Error {
 /** Ends a waiter's pause. It then looks its job up again, unless the queue cannot be read. */
 type Wake = (failure?: { readonly error: unknown }) => void;
 
-/** The polling interval under a base-level leader, which does not say which jobs have ended. */
+/** The polling interval while the queue has no head. */
 const BLIND_POLL_MS = 100;
 
 /** A process's waits for results. They share one wait on the head (`ended-jobs.ts`). */

@@ -109,8 +109,6 @@ export interface ArchiveState {
   horizon: number;
   /** Until this time, maintenance is assigned to some process. */
   assignedUntil: number;
-  /** Only base-level leaders read this. */
-  frozenUntil: number;
   /** The processes that want a turn, and when the first got it; see `turn-order.ts`. */
   turns?: readonly (readonly [process: string, duration: number])[];
   turnSince?: number;
@@ -130,7 +128,7 @@ export interface QueueState {
   readonly entries: Entries;
   /** The start time of the last restore that `skipMissing` gave up on. */
   skippedRestore?: number;
-  /** Running totals for monitoring. Leaders of older releases keep them, but do not add to them. */
+  /** Running totals for monitoring. They count from the upgrade to 0.4.0. */
   completedTotal?: number;
   failedTotal?: number;
   failedAttemptsTotal?: number;
@@ -169,8 +167,7 @@ export interface QueueState {
   paged: number;
   pageFrom: number;
   pageNext: number;
-  /** Only base-level leaders read these two. */
-  bringingUntil: number;
+  /** Unused, but a leader of 0.4.0 increments it. */
   removals: number;
   /** The last fencing token issued. */
   token: number;
@@ -292,7 +289,6 @@ export function emptyQueue(now: number): QueueState {
     paged: 0,
     pageFrom: 1,
     pageNext: 1,
-    bringingUntil: 0,
     removals: 0,
     token: 0,
     leases: new Map(),

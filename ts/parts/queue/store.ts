@@ -173,7 +173,6 @@ export class QueueStore extends QueueConnection {
     const ids = customIds(jobs);
     const earlier = removals.size === 0 ? [] : ids.flatMap((id) => removals.get(id) ?? []);
     if (ids.length > 0) earlier.push(this.admitCommitted());
-    if (this.enabling !== undefined) earlier.push(this.enabling);
     const ready = earlier.length === 0 ? undefined : Promise.all(earlier);
     const result = this.entering.run(ready, () => this.adds.add(jobs));
     const close = () => openAdds.delete(result);
@@ -212,7 +211,7 @@ export class QueueStore extends QueueConnection {
     const version = this.idsVersion;
     const lookup = ids.length > 0 && version !== 0 ? this.archive.takenIds(ids) : undefined;
     return this.sending.run(lookup, (taken = []) =>
-      this.send(jobs, isAgain, ids.length > 0 ? { version, taken, freeze: 0 } : undefined),
+      this.send(jobs, isAgain, ids.length > 0 ? { version, taken } : undefined),
     );
   }
 
@@ -225,7 +224,6 @@ export class QueueStore extends QueueConnection {
       type: "add",
       jobs,
       isAgain,
-      canMaintain: true,
       ...(check && { check }),
     } as const;
     const result = await this.command<AddResult>(command);

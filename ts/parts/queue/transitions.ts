@@ -9,9 +9,9 @@ import {
 } from "./active-totals.ts";
 import { addDead, deadJobs, removeDead } from "./dead-letters.ts";
 import { logCancelled, logEnded, logGap } from "./ended-jobs.ts";
-import { describeFailure, JobCancelledError, JobTimeoutError } from "./errors.ts";
+import { describeFailure, JobCancelledError } from "./errors.ts";
 import { heapFind, heapInsert, heapItem, heapPeek, heapRemove, jobOf, rankOf } from "./heap.ts";
-import { isNumericId, type NewJob, PRIORITY_MAX, retryDelay, unpackJob } from "./job.ts";
+import { isNumericId, type NewJob, PRIORITY_MAX, unpackJob } from "./job.ts";
 import { firstPaged } from "./legacy/pages.ts";
 import { storeRecord } from "./packing.ts";
 import { admit, awaitsTrial, STALLS_MAX } from "./poison-jobs.ts";
@@ -288,7 +288,7 @@ export function setProgress(state: QueueState, job: number, token: number, value
   storeRecord(state, entryKey(KIND.progress, job), value);
 }
 
-/** Records a failure. Only a report with a stack rewrites the job: older workers do not bound that. */
+/** Records a failure. Only a report with a stack rewrites the job. */
 export function fail(state: QueueState, outcome: FailedAttempt, now: number): boolean {
   const [job, token, error, delay, stack] = outcome;
   const delivery = deliveryOf(state, job, now);
@@ -401,18 +401,6 @@ export function expireLeases(state: QueueState, now: number): void {
   }
 }
 
-/** Fails an active job if it has exceeded its timeout, for a worker that does not enforce it. */
-export function enforceTimeout(state: QueueState, job: number, now: number): void {
-  const token = tokenOf(state, job);
-  if (token === undefined) return;
-  const { settings } = readRecord(recordOf(state, job) as JobRecord);
-  if (settings.timeout === undefined || now < (leasedAt(token, now) ?? now) + settings.timeout)
-    return;
-  const error = new JobTimeoutError(settings.timeout);
-  const delay = retryDelay(error, noteOf(state, job)[1] + 1, settings);
-  fail(state, [job, token, describeFailure(error), delay], now);
-}
-
 /** Makes a waiting, delayed or active job dead. Returns `false` if it is in another state. */
 export function cancel(state: QueueState, job: number, now: number): boolean {
   if (hasFinished(state, job)) return false;
@@ -507,9 +495,7 @@ function detach(state: QueueState, job: number): void {
 
 /** Takes a waiting or delayed job out of its heap, if it is in one. */
 function unqueue(state: QueueState, job: number): void {
-  if (heapRemove(state, "later", job) || heapRemove(state, "ready", job)) return;
-  // The job is in the FIFO sequence, so a base-level process may be paging it out.
-  state.removals++;
+  if (!heapRemove(state, "later", job)) heapRemove(state, "ready", job);
 }
 
 /** Makes a custom id available again. */

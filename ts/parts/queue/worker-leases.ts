@@ -36,7 +36,7 @@ export interface Job<Data = unknown> {
    * attempt: `return job.postpone(5_000)`.
    *
    * @param delay - The milliseconds from the handler's return to the next run.
-   * @throws `INVALID_OPTION`, also for a timestamp, or `UPGRADE_REQUIRED`.
+   * @throws `INVALID_OPTION`, also for a timestamp.
    */
   readonly postpone: (delay: number) => void;
 }
@@ -45,8 +45,6 @@ export interface Job<Data = unknown> {
 export interface JobPorts {
   /** Stores a job's progress. Rejects only if the value cannot be stored. */
   report(job: number, held: JobLease, progress: unknown): Promise<void>;
-  /** @throws `UPGRADE_REQUIRED` if a leader might not understand a feature. */
-  expectControl(feature: string): void;
 }
 
 /** Checks for renewal and expiry per lease period. */
@@ -221,7 +219,6 @@ export class JobRun<Data> {
 
   postpone(delay: number): void {
     const checked = checkDuration("delay of postpone", delay, 0);
-    this.ports.expectControl("Postponing a job");
     this.postponedBy = checked;
   }
 

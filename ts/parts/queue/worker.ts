@@ -15,7 +15,7 @@ import {
 } from "./errors.ts";
 import { retryDelay } from "./job.ts";
 import type { QueueCommand, WorkResult } from "./module.ts";
-import { bytesOf, type CanPack, toRecord } from "./record.ts";
+import { bytesOf, toRecord } from "./record.ts";
 import type { Completion, LeasedJob } from "./transitions.ts";
 import { type FailureLog, type QueueWorkerEvents, WorkerEvents } from "./worker-events.ts";
 import { type Job, type JobLease, type JobPorts, JobRun, WorkerLeases } from "./worker-leases.ts";
@@ -31,10 +31,8 @@ export type JobHandler<Data> = (job: Job<Data>) => unknown;
 export interface WorkerPorts {
   /** The lease duration in milliseconds. */
   readonly lease: number;
-  readonly canPack: CanPack;
   readonly log: FailureLog;
   readonly cancellations: Cancellations;
-  readonly expectControl: JobPorts["expectControl"];
   command<Answer>(command: QueueCommand): Promise<Answer>;
   /** Sends the adds that this process has batched. */
   flushAdds(): void;
@@ -112,7 +110,6 @@ export class QueueWorker<Data = unknown>
   private readonly stopListening: () => void;
   private readonly jobPorts: JobPorts = {
     report: (job, held, value) => this.reportProgress(job, held, value),
-    expectControl: (feature) => this.ports.expectControl(feature),
   };
 
   /** @internal Created by `Queue.work`. */
@@ -215,7 +212,7 @@ export class QueueWorker<Data = unknown>
     let result: WorkResult | undefined;
     try {
       const report = { done: ends.done, failed: ends.failed, back: ends.back };
-      const request = { want, lease, worker, isClosing, canMaintain: true } as const;
+      const request = { want, lease, worker, isClosing };
       result = await this.ports.command<WorkResult>({ type: "work", ends: report, ...request });
       this.failingSince = undefined;
     } catch (error) {
@@ -224,7 +221,7 @@ export class QueueWorker<Data = unknown>
     this.inFlight--;
     this.requested -= want;
     if (result !== undefined) {
-      this.isLimited = result.isLimited === true;
+      this.isLimited = result.isLimited;
       if (result.jobs.length > 0) this.take(result, requestedAt);
       this.ports.cancellations.seen(result.cancelled ?? 0);
       if (result.isPaused) this.returnPrefetched();
@@ -344,7 +341,7 @@ export class QueueWorker<Data = unknown>
     } else if (run.wasStopped) {
       this.recordStall(run);
     } else {
-      const kept = keptResult(settings.keepResult, result, this.ports.canPack);
+      const kept = keptResult(settings.keepResult, result);
       const event = this.events.completed(number, job, result);
       const { done } = this.outcomes.batchFor(kept === undefined ? 0 : bytesOf(kept[1]), event);
       if (kept !== undefined) done.push([number, job.token, settings.id, kept]);
@@ -377,7 +374,7 @@ export class QueueWorker<Data = unknown>
   }
 
   private async reportProgress(job: number, held: JobLease, value: unknown): Promise<void> {
-    const progress = toRecord("progress", value, this.ports.canPack);
+    const progress = toRecord("progress", value);
     const requestedAt = performance.now();
     const {
       ports: { lease },
@@ -498,13 +495,9 @@ export class QueueWorker<Data = unknown>
 }
 
 /** Encodes a result that is to be kept. Another attempt would not make a bad one storable. */
-function keptResult(
-  duration: number | undefined,
-  result: unknown,
-  canPack: CanPack,
-): Completion[3] {
+function keptResult(duration: number | undefined, result: unknown): Completion[3] {
   try {
-    return duration === undefined ? undefined : [duration, toRecord("result", result, canPack)];
+    return duration === undefined ? undefined : [duration, toRecord("result", result)];
   } catch (error) {
     throw new UnrecoverableError(`The result cannot be stored. ${(error as Error).message}`);
   }

@@ -20,7 +20,7 @@ interface Pending {
  * request order. No move therefore loses a race, and no caller starves.
  *
  * Turns provide only progress. A move is still rejected if its version is outdated, which happens
- * after a turn has expired, and beside base-level processes, which take none.
+ * after a turn has expired.
  */
 export class ArchiveLock {
   private readonly connection: QueueConnection;
@@ -68,7 +68,7 @@ export class ArchiveLock {
     const waitOf = (view: unknown): number => (view as HeadView | undefined)?.turnWait ?? 0;
     const isOver = (view: unknown): boolean => waitOf(view) <= 0;
     for (;;) {
-      // A base-level leader and a head without an archive answer `null`.
+      // A head without an archive answers `null`.
       if (!(await this.request(this.duration))) return;
       const view = await connection.keyspace.waitFor(HEAD_KEY, query, isOver, { interval: waitOf });
       if (waitOf(view) !== ASK_AGAIN) return;

@@ -111,7 +111,6 @@ export function createArchive(state: QueueState): void {
     floors: { waiting: null, delayed: null },
     horizon: 0,
     assignedUntil: 0,
-    frozenUntil: 0,
     hasPages: state.next > 1,
   };
 }
@@ -259,7 +258,7 @@ function performs({ evicted, floors, summary }: Move, task: Task | null): boolea
   return task !== null && floors?.[task] !== undefined;
 }
 
-/** Whether a move ends a restore, or is a base-level process's removal of a pending job. */
+/** Whether a move ends a restore, or drops pending jobs without naming them, as a drain does. */
 function endsUnnamedJobs({ atLeast, removed, taken = [], loaded = [] }: Move): boolean {
   if (atLeast !== undefined) return true;
   const pending = taken.filter(({ state }) => state === "waiting" || state === "delayed");

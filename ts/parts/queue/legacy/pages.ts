@@ -21,20 +21,15 @@ export interface WrittenPage {
 /** Commands on the head. */
 export type PagingCommand =
   /** See `pageIn`. */
-  | { readonly type: "bring"; readonly name: string; readonly jobs: Page }
-  /** Sent by base-level processes that began under another leader. Refused with `null`. */
-  | { readonly type: "release" | "remove from page" };
+  { readonly type: "bring"; readonly name: string; readonly jobs: Page };
 
 /** Commands on a page's key. */
 export type PageCommand =
   /** Stores the page unless it exists. Returns its write time. */
   { readonly type: "write page"; readonly jobs: Page } | { readonly type: "remove page" };
 
-/**
- * `"pages"` lists the names of all pages, and `"page"` goes to a page's key. Base-level producers
- * ask for the `"next page"` to write, and get `null`.
- */
-export type PagingQuery = "next page" | "pages" | "page";
+/** `"pages"` lists the names of all pages, and `"page"` goes to a page's key. */
+export type PagingQuery = "pages" | "page";
 
 /** The start of a page's key, before its name. */
 export const PAGE_PREFIX = "page ";
