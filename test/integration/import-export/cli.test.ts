@@ -14,7 +14,7 @@ import { fileOf, linesOf, numbered, startNode, TOKENS, withoutProgress } from ".
 
 const HOUR_MS = 3_600_000;
 const DIST = join(import.meta.dirname, "../../../dist");
-const NONE = { created: 0, overwritten: 0, unchanged: 0, kept: 0, expired: 0 };
+const NONE = { created: 0, overwritten: 0, unchanged: 0, kept: 0, expired: 0, isPartial: false };
 
 function sortedLines(text: string): string[] {
   return text.split("\n").sort();
@@ -135,7 +135,9 @@ test("existing keys are kept unless overwriting is requested and confirmed", asy
   );
   expect(await run("import", file, "--dry-run", "--overwrite")).toMatchObject({ code: 0 });
   expect(await store.get("fresh")).toBeUndefined();
-  expect((await run("import", file)).output).toBe(
+  const { code, output } = await run("import", file);
+  expect(code).toBe(3);
+  expect(output).toBe(
     "4 records for store: 1 created, 1 unchanged, 1 kept, 1 expired\n" +
       'kept existing keys that differ, such as "changed": --overwrite replaces them\n',
   );
@@ -159,7 +161,9 @@ test("a killed import is completed by a rerun, which keeps changes made in betwe
   killed.process.kill("SIGKILL");
   await killed.ended;
   await store.set(0, "changed");
-  expect(await json(pipe(linesOf(records), "import", "--json"))).toMatchObject({ records: 2_000 });
+  expect(await json(pipe(linesOf(records), "import", "--json"), 3)).toMatchObject({
+    records: 2_000,
+  });
   const values = await store.getMany(records.map(({ key }) => key));
   expect(values).toEqual(["changed", ...records.slice(1).map(({ value }) => value)]);
 });
@@ -183,7 +187,7 @@ test("a value that exceeds the size of a message is imported, kept and exported"
   const { run } = await startNode();
   const large = (letter: string) => linesOf([{ key: 1, value: letter.repeat(17 * 2 ** 20) }]);
   expect(await json(run("import", fileOf(large("a")), "--json"))).toMatchObject({ created: 1 });
-  expect(await json(run("import", fileOf(large("b")), "--json"))).toMatchObject({ kept: 1 });
+  expect(await json(run("import", fileOf(large("b")), "--json"), 3)).toMatchObject({ kept: 1 });
   expect((await run("export")).output === large("a")).toBe(true);
 });
 

@@ -49,7 +49,7 @@ test("strings, hashes, lists, sets and sorted sets arrive with their TTLs", asyn
     call("SET", "k".repeat(2_000), "value"),
   ]);
   expect(await run("import", "--from-redis", url)).toMatchObject({
-    ...{ code: 0, errors: "" },
+    ...{ code: 3, errors: "" },
     output: expect.stringMatching(
       /^10 records for store: 10 created\n(skipped 1 Redis key: .+\n){2}$/,
     ),
@@ -79,8 +79,8 @@ test("strings, hashes, lists, sets and sorted sets arrive with their TTLs", asyn
   ]);
 
   await call("SET", "count", "43");
-  expect(await json(run("import", "--from-redis", url, "--json"))).toMatchObject({
-    ...{ records: 10, unchanged: 9, kept: 1, isPartial: false },
+  expect(await json(run("import", "--from-redis", url, "--json"), 3)).toMatchObject({
+    ...{ records: 10, unchanged: 9, kept: 1, isPartial: true },
     skipped: { "type stream": 1, "key too long": 1 },
   });
   expect(await store.get("count")).toBe("42");

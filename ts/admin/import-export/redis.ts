@@ -68,8 +68,6 @@ export class RedisSource implements ImportSource {
   readonly skipped: Map<string, number> = new Map();
   /** Why the server may lack some of the database's keys, each with its remedy. */
   readonly gaps: Set<string> = new Set();
-  /** Whether a key of a supported type was skipped for the size of its value. */
-  hasOversizedValues = false;
   private readonly redis: RedisConnection;
   private readonly options: RedisOptions;
   private keysScanned = 0;
@@ -164,7 +162,6 @@ export class RedisSource implements ImportSource {
         const code = error instanceof RaftKVError ? error.code : undefined;
         if (code === "INVALID_KEY") this.skip("key too long");
         else if (code === "INVALID_ARGUMENT") {
-          this.hasOversizedValues = true;
           this.skip(
             `the value of ${describeKey(textOrBytes(key))} is too large; split it in Redis`,
           );

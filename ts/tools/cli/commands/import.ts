@@ -23,8 +23,8 @@ interface ImportReport extends ImportCounts {
   readonly keyspace: string;
   /** Redis keys that were not copied, by reason. */
   readonly skipped?: Readonly<Record<string, number>>;
-  /** Whether a value was too large, or the Redis server may have only some of the keys. */
-  readonly isPartial?: boolean;
+  /** Whether a key was kept or skipped, or the Redis server may have only some of the keys. */
+  readonly isPartial: boolean;
 }
 
 export const importData: CliCommand = {
@@ -37,8 +37,9 @@ export const importData: CliCommand = {
     "kept unless --overwrite is set, so an interrupted import can be repeated. The import stops " +
     `at the first invalid line. The keyspace ${STORE_NAME} is created if it is missing.\n\n` +
     "--from-redis copies strings, hashes, lists, sets and sorted sets with their TTLs into a " +
-    "store. It needs the package @redis/client. The password can be in RAFT_KV_REDIS_PASSWORD. " +
-    "Exits with 3 if a value is too large, or the server may have only part of the database.",
+    "store. It needs the package @redis/client. The password can be in RAFT_KV_REDIS_PASSWORD.\n\n" +
+    "Exits with 3 if a key was left behind: it exists with other content or was skipped, or the " +
+    "Redis server may have only part of the database.",
   options: {
     keyspace: { type: "string", help: `NAME: the keyspace to write to (${STORE_NAME})` },
     create: { type: "boolean", help: "create the keyspace as a store if it is missing" },
@@ -109,7 +110,7 @@ async function fromRedis(invocation: Invocation): Promise<ImportReport> {
     const warn = (text: string) => errors.line(errors.paint(text, "yellow"));
     for (const gap of gaps) warn(`the import may be incomplete. ${redis.name} ${gap}`);
     if (report.records === 0 && skipped.size === 0) warn(await explainNoKeys(redis, match));
-    const isPartial = gaps.size > 0 || source.hasOversizedValues;
+    const isPartial = report.isPartial || skipped.size > 0 || gaps.size > 0;
     return { ...report, skipped: Object.fromEntries(skipped), isPartial };
   } finally {
     redis.close();
@@ -148,7 +149,8 @@ async function load(
     );
   try {
     const how = { overwrite, isDryRun, onProgress };
-    return { keyspace, ...(await importRecords(source, cluster.target, destination, how)) };
+    const counts = await importRecords(source, cluster.target, destination, how);
+    return { keyspace, ...counts, isPartial: counts.kept > 0 };
   } finally {
     progress.clear();
   }
