@@ -66,8 +66,15 @@ const COMMON = {
   platform: "node",
   target: "node20",
   packages: "external",
-  // croner is bundled so that the package has no runtime dependencies.
-  alias: { croner: join(ROOT, "node_modules/croner/dist/croner.js") },
+  // These are bundled so that the package has no runtime dependencies.
+  alias: {
+    croner: join(ROOT, "node_modules/croner/dist/croner.js"),
+    // The variant that uses the platform's TextDecoder, without tables of legacy encodings.
+    "@exodus/bytes/encoding-browser.js": join(
+      ROOT,
+      "node_modules/@exodus/bytes/encoding-browser.browser.js",
+    ),
+  },
   sourcemap: true,
   logLevel: "warning",
 };
@@ -96,6 +103,10 @@ export async function bundlePrograms() {
   guardBuiltins("implementation");
   await keepConstants("implementation");
   copyFileSync(join(ROOT, "node_modules/croner/LICENSE"), join(DIST, "croner.LICENSE"));
+  copyFileSync(
+    join(ROOT, "node_modules/@exodus/bytes/LICENSE"),
+    join(DIST, "exodus-bytes.LICENSE"),
+  );
   for (const entry of Object.keys(ENTRIES)) writeReexports(entry);
   await bundleAdapters();
   for (const [output, source] of Object.entries(PROGRAMS)) {

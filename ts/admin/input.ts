@@ -2,12 +2,13 @@
  * The strict reader of text, numbers and dates that HTTP, the CLI and import share. JavaScript's
  * own readers replace bytes, round numbers and guess dates, which can merge different keys.
  */
-import { isUtf8 } from "node:buffer";
 import { RaftKVError } from "../base/errors.ts";
 import type { Json } from "./types.ts";
 
 /** What a lenient decoder, such as that of `process.argv`, leaves of invalid bytes. */
 export const REPLACEMENT_CHARACTER = "\ufffd";
+
+const UTF_8 = new TextDecoder("utf-8", { fatal: true });
 
 /** A double preserves every number with up to 15 digits and an exponent of up to two. */
 const MAYBE_INEXACT = /(?:^|[:,[])\s*-?(?:[\d.]{16}|[\d.]+[eE][-+]?\d{3})/;
@@ -22,16 +23,13 @@ const ISO_TIME =
 const TIME_WITH_MONTH_NAME =
   /^(?:[a-z]{3},? )?(\d\d? [a-z]{3,9}|[a-z]{3,9} \d\d?),? ([1-9]\d{3}) \d\d:\d\d(?::\d\d)? (?:GMT|UTC|(?:GMT)?[+-]\d{4})(?: \(.*\))?$/i;
 
-/** Decodes UTF-8. `subject` names the input in the error. @throws `INVALID_ARGUMENT` */
+/** Decodes UTF-8, without a byte order mark. `subject` names the input in the error. @throws `INVALID_ARGUMENT` */
 export function decodeText(bytes: Buffer, subject: string): string {
-  if (isUtf8(bytes)) return bytes.toString();
-  const replaced = Buffer.from(bytes.toString());
-  const differing = bytes.findIndex((byte, at) => byte !== replaced[at]);
-  let at = differing < 0 ? bytes.length : differing;
-  // An invalid sequence may begin with the same bytes as its replacement.
-  while (!isUtf8(bytes.subarray(0, at))) at--;
-  const found = `byte ${at + 1} is 0x${bytes.toString("hex", at, at + 1)}`;
-  throw invalidInput(`${subject} is not UTF-8 (${found}): convert it to plain UTF-8 text`);
+  try {
+    return UTF_8.decode(bytes);
+  } catch (cause) {
+    throw invalidInput(`${subject} is not UTF-8: convert it to plain UTF-8 text`, cause);
+  }
 }
 
 /** Parses a request's URL, whose characters Node.js gives as bytes. @throws `INVALID_ARGUMENT` */

@@ -17,7 +17,7 @@ describe("admin operations over HTTP", () => {
       return sendRequest(node, "/v1/command", { method: "POST", headers, body });
     };
     const refused = [
-      [await set('"Müller"', "latin1"), "body is not UTF-8 (byte 26 is 0xfc)"],
+      [await set('"Müller"', "latin1"), "body is not UTF-8"],
       [await set("9007199254740993", "utf8"), "at character 24, the number 9007199254740993"],
       [await sendRequest(node, "/v1/watch?keyspace=kv&keys=[%22M%FCller%22]"), "not UTF-8"],
       [await sendRequest(node, "/v1/watch?keyspace=kv&keys=[9007199254740993]"), "rounded"],

@@ -3,13 +3,8 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { decodeText, parseJson, parseRequestUrl, parseTime } from "../../../ts/admin/input.ts";
 
-test.each([
-  ["4dfc6c", "byte 2 is 0xfc"],
-  ["efbfbdc3", "byte 4 is 0xc3"],
-  ["41efbf41", "byte 2 is 0xef"],
-  ["41efbf", "byte 2 is 0xef"],
-])("the bytes %s are refused with their position", (hex, position) => {
-  expect(() => decodeText(Buffer.from(hex, "hex"), "it")).toThrow(position);
+test.each(["4dfc6c", "efbfbdc3", "41efbf41", "41efbf"])("the bytes %s are refused", (hex) => {
+  expect(() => decodeText(Buffer.from(hex, "hex"), "it")).toThrow("it is not UTF-8");
 });
 
 test.each(["/?k=M%C3%BCller", "/?k=M\xc3\xbcller"])("the URL %s is read as UTF-8", (target) => {

@@ -5,6 +5,7 @@
 import { createHash } from "node:crypto";
 import { type FileHandle, open, stat } from "node:fs/promises";
 import { join } from "node:path";
+import { legacyHookDecode } from "@exodus/bytes/encoding-browser.js";
 import { decodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { BACKUP_BATCH_BYTES, HASH_END } from "../../base/limits.ts";
@@ -45,7 +46,8 @@ export async function readManifest(directory: string): Promise<BackupView> {
     const { size } = await handle.stat();
     if (size > BACKUP_DESCRIPTION_BYTES_MAX)
       throw backupDamaged(path, "is too large for a manifest");
-    text = decodeText(await handle.readFile());
+    // The checksum detects bytes that this replaces.
+    text = legacyHookDecode(await handle.readFile());
   } catch (error) {
     throw backupFailed(`${path} cannot be read`, error);
   } finally {
@@ -56,7 +58,7 @@ export async function readManifest(directory: string): Promise<BackupView> {
   try {
     ({ sha256, ...view } = JSON.parse(text) as BackupView & { sha256: string });
   } catch {
-    throw backupDamaged(path, "is not valid JSON: it was truncated or modified");
+    throw backupDamaged(path, "is not valid JSON in UTF-8: it was truncated or modified");
   }
   if (manifestChecksum(view) !== sha256) throw backupDamaged(path, "has a checksum mismatch");
   if (view.format !== "raft-kv backup" || view.formatVersion !== FORMAT_VERSION) {
@@ -67,12 +69,6 @@ export async function readManifest(directory: string): Promise<BackupView> {
   const files = view.keyspaces.map(({ file }) => join(directory, file));
   await revokeWorldAccess([directory, path, ...files]);
   return view;
-}
-
-/** Editors may add a byte-order mark, and Windows PowerShell saves as UTF-16. */
-function decodeText(bytes: Buffer): string {
-  const isUtf16 = bytes[0] === 0xff && bytes[1] === 0xfe;
-  return bytes.toString(isUtf16 ? "utf16le" : "utf8").replace(/^\ufeff/, "");
 }
 
 /** Checks the required fields, and that file names cannot escape the directory. */

@@ -1,5 +1,6 @@
 /** Reads records from a JSON Lines stream. */
 import { constants } from "node:buffer";
+import { getBOMEncoding } from "@exodus/bytes/encoding-browser.js";
 import { RaftKVError } from "../../base/errors.ts";
 import { decodeText } from "../input.ts";
 import type { ImportSource, RecordSink } from "./import.ts";
@@ -78,7 +79,10 @@ export class JsonLinesSource implements ImportSource {
     }
   }
 
-  /** Converts UTF-16, which is what `>` writes in Windows PowerShell. */
+  /**
+   * Converts UTF-16, which is what `>` writes in Windows PowerShell. UTF-8 is decoded line by line,
+   * so that an error names its line.
+   */
   private async *asUtf8(): AsyncGenerator<Buffer, void, undefined> {
     let head: Buffer | null = Buffer.alloc(0);
     let decoder: InstanceType<typeof TextDecoder> | undefined;
@@ -94,8 +98,8 @@ export class JsonLinesSource implements ImportSource {
       if (head !== null) {
         head = Buffer.concat([head, bytes]);
         if (head.length < 2) continue;
-        const encoding = { fffe: "utf-16le", feff: "utf-16be" }[head.toString("hex", 0, 2)];
-        if (encoding !== undefined) decoder = new TextDecoder(encoding, { fatal: true });
+        const encoding = getBOMEncoding(head) ?? "utf-8";
+        if (encoding !== "utf-8") decoder = new TextDecoder(encoding, { fatal: true });
         [bytes, head] = [head, null];
       }
       yield convert(bytes, true);

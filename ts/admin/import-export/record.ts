@@ -93,6 +93,7 @@ function notAnObject(line: string): RaftKVError {
 
 /** Advice for a line that is not a JSON object. */
 function remedyFor(line: string): string {
+  if (line.includes("\0")) return "save the input as UTF-8, or as UTF-16 with a byte order mark";
   if (line.startsWith("[")) return "convert an array of records to lines with jq -c '.[]'";
   if (line.includes("\r")) return "end lines with LF or CRLF, not with CR alone";
   const number = /:\s*(NaN|-?Infinity)\s*[,}]/.exec(line)?.[1];

@@ -4,11 +4,11 @@ import { readFileSync } from "node:fs";
 import { isUint8Array } from "node:util/types";
 import { type Environment, readVariable } from "../../base/environment.ts";
 import { checkNames, invalidSecret, isRecord, unreadableFile } from "../../base/validation.ts";
-import { normalizePem } from "../../replica/addon/pem.ts";
+import { normalizePem, PEM_ENCODINGS } from "../../replica/addon/pem.ts";
 
 /**
  * Mutual TLS between nodes. Each value is PEM text or the path of a PEM file; options also take the
- * bytes of such a file. A byte-order mark and UTF-16 are understood.
+ * bytes of such a file. A file is in UTF-8, or in UTF-16 with a byte order mark.
  */
 export interface TlsOptions<Pem extends string | Uint8Array = string> {
   /** CA certificates for verifying peers. */
@@ -77,7 +77,11 @@ function pem(value: unknown, name: string, mark: RegExp): string {
   const text =
     normalizePem(value) ?? (typeof value === "string" ? normalizePem(contents(value, name)) : "");
   if (text === undefined || !mark.test(text)) {
-    throw invalidSecret(name, value, `PEM with a line that matches ${mark.source}`);
+    throw invalidSecret(
+      name,
+      value,
+      `PEM with a line that matches ${mark.source}, in ${PEM_ENCODINGS}`,
+    );
   }
   if (text.includes("-----END ")) return text;
   throw invalidSecret(
@@ -92,6 +96,10 @@ function contents(path: string, name: string): Uint8Array {
     return readFileSync(path);
   } catch (error) {
     const reason = unreadableFile(error);
-    throw invalidSecret(name, path, `PEM text or the path of a PEM file (${reason})`);
+    throw invalidSecret(
+      name,
+      path,
+      `PEM text or the path of a PEM file (${reason}), in ${PEM_ENCODINGS}`,
+    );
   }
 }

@@ -1,13 +1,17 @@
 /**
- * Normalizes and validates user-supplied PEM, in any encoding that an editor may have used.
+ * Normalizes and validates user-supplied PEM.
  * Messages never quote the PEM, apart from a certificate's subject and dates.
  */
 import { X509Certificate } from "node:crypto";
+import { legacyHookDecode } from "@exodus/bytes/encoding-browser.js";
 import { unquote } from "../../base/environment.ts";
 
 const BEGIN = "-----BEGIN ";
-/** A byte-order mark, including one decoded with the wrong encoding. */
-const BYTE_ORDER_MARKS = /[\u0080-\uffff]+(?=-----BEGIN )/g;
+/** What a mark becomes in text that was decoded as Latin-1. OpenSSL would skip that block. */
+const GARBLED_BEGIN = /[^\0-\x7f]-----BEGIN /;
+
+/** The encodings that `normalizePem` reads, for messages. */
+export const PEM_ENCODINGS = "UTF-8, or UTF-16 with a byte order mark";
 
 /** A block, whatever whitespace separates its lines, with its indentation and line break. */
 const BLOCK =
@@ -28,16 +32,14 @@ type KeyUsage = keyof typeof USAGE_OIDS;
 
 /**
  * Extracts PEM from a string or file contents. Returns `undefined` if there is none, as for a file
- * path. Normalizes byte-order marks, quotes, indentation, and line breaks written as `\n` or
- * spaces.
- *
- * PEM is ASCII, so removing NULs converts UTF-16 of either byte order, even if the application has
- * already decoded the file as UTF-8.
+ * path or text in another encoding. Normalizes quotes, indentation, and line breaks written as `\n`
+ * or spaces.
  */
 export function normalizePem(value: string | Uint8Array): string | undefined {
-  const text = typeof value === "string" ? value : Buffer.from(value).toString("utf8");
-  const plain = text.replaceAll("\0", "").replace(BYTE_ORDER_MARKS, "");
-  if (!plain.includes(BEGIN)) return undefined;
+  const text = typeof value === "string" ? value : legacyHookDecode(value);
+  // Concatenated files have a byte order mark before each block.
+  const plain = text.replaceAll("\ufeff", "");
+  if (!plain.includes(BEGIN) || GARBLED_BEGIN.test(plain)) return undefined;
   return unquote(plain)
     .replace(ESCAPED_LINE_BREAK, "\n")
     .replace(ADJACENT_BLOCKS, "-----\n")

@@ -5,7 +5,7 @@ import { parseArgs } from "node:util";
 import { REPLACEMENT_CHARACTER } from "../../admin/input.ts";
 import { readVariable } from "../../base/environment.ts";
 import { nearestName } from "../../base/suggestions.ts";
-import { normalizePem } from "../../replica/addon/pem.ts";
+import { normalizePem, PEM_ENCODINGS } from "../../replica/addon/pem.ts";
 import { secretsFromEnvironment } from "../../replica/addon/secret.ts";
 import { type CliCommand, type CliOption, UsageError } from "./command.ts";
 import type { ConnectionSettings } from "./connection.ts";
@@ -137,7 +137,7 @@ function tlsOf(options: ParsedArguments["options"], environment: NodeJS.ProcessE
     if (typeof value !== "string" || value === "") return {};
     const source = option === undefined ? variable : `--tls-${name}`;
     const pem = normalizePem(value) ?? normalizePem(readOptionFile(source, value));
-    if (pem === undefined) throw new UsageError(`${source} is not a PEM file`);
+    if (pem === undefined) throw new UsageError(`${source} is not a PEM file in ${PEM_ENCODINGS}`);
     return { [name]: pem };
   };
   const tls = { ...part("ca"), ...part("cert"), ...part("key") };

@@ -141,6 +141,11 @@ describe.each([1, 7, 1000])("in parts of %i bytes", (step) => {
   });
 });
 
+test("UTF-16 without a byte order mark is refused with the encodings that are read", async () => {
+  const bytes = Buffer.from('{"key":1,"value":1}\n', "utf16le");
+  await expect(valuesOf(bytes, 1000)).rejects.toThrow("UTF-8, or as UTF-16 with a byte order mark");
+});
+
 test("an empty stream has no records", async () => {
   expect(await valuesOf(Buffer.alloc(0), 1)).toEqual([]);
 });

@@ -31,7 +31,6 @@ const ENCODINGS: Readonly<Record<string, (text: string) => Buffer>> = {
   "UTF-8 with a mark": (text) => Buffer.from(`\ufeff${text}`),
   "UTF-16, low byte first": (text) => Buffer.from(`\ufeff${text}`, "utf16le"),
   "UTF-16, high byte first": (text) => Buffer.from(`\ufeff${text}`, "utf16le").swap16(),
-  "UTF-16 without a mark": (text) => Buffer.from(text, "utf16le"),
 };
 
 /** The forms in which a file can be passed as an option. */
@@ -57,9 +56,24 @@ function expectPlain(tls: object | undefined): void {
   for (const part of PARTS) expect(Reflect.get(tls ?? {}, part).trim()).toBe(PLAIN[part].trim());
 }
 
-describe.each(Object.entries(ENCODINGS))("PEM in %s is read", (_encoding, encode) => {
-  test.each(Object.entries(WAYS))("%s", (_way, way) => {
+/** Whether the application has decoded the file with another encoding than its own. */
+function isGarbled(encoding: string, way: string): boolean {
+  if (encoding.startsWith("UTF-16")) return way.startsWith("as text");
+  return encoding === "UTF-8 with a mark" && way.endsWith("Latin-1");
+}
+
+function expectRefused(tls: NonNullable<NodeOptions["tls"]>): void {
+  expect(() => resolveNodeOptions({ tls }, {})).toThrow("UTF-8, or UTF-16 with a byte order mark");
+}
+
+test.each(Object.entries(WAYS))("UTF-16 without a mark is refused %s", (_way, way) => {
+  expectRefused(given((text) => Buffer.from(text, "utf16le"), way));
+});
+
+describe.each(Object.entries(ENCODINGS))("PEM in %s is read unless garbled", (encoding, encode) => {
+  test.each(Object.entries(WAYS))("%s", (name, way) => {
     const tls = given(encode, way);
+    if (isGarbled(encoding, name)) return expectRefused(tls);
     expectPlain(resolveNodeOptions({ tls }, {}).tls);
     expectPlain(resolveAdmin({ tls }, {})?.tls);
     if (PARTS.some((part) => typeof tls[part] !== "string")) return;
