@@ -99,7 +99,10 @@ export class BulkWorkload {
       this.made.add(key);
     }
     const id = ALL + ++this.count;
-    await keyspace.commandOnAllKeys(id);
+    await keyspace.commandOnAllKeys(id).catch((error: { failures?: { key: string }[] }) => {
+      // Commands on the random workload's keys fail by chance.
+      if (!error.failures?.every(({ key }) => !key.startsWith(PREFIX))) throw error;
+    });
     this.acknowledged.push(id);
   }
 }
