@@ -24,11 +24,7 @@ import { checkReplicas } from "./checks.ts";
 export interface RaftOptions extends GroupOverrides {
   /** Replicas per shard, capped by the number of nodes. Default 3. */
   readonly replicas?: number;
-  /**
-   * Runs each command a second time on the leader, on copies, and emits a `NOT_DETERMINISTIC`
-   * warning if the outcomes differ. The first outcome is used. Applies only to legacy keyspaces,
-   * since others need not be deterministic. Not stored with the keyspace. Default false.
-   */
+  /** Has no effect. To test a module, use `checkValuePerKey` from `raft-kv/testing`. */
   readonly checkDeterminism?: boolean;
   /**
    * The TTL of values whose commands do not set `context.endsAt`, such as `{ after: 60_000 }`. Like

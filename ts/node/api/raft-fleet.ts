@@ -52,7 +52,6 @@ import {
   type GroupConfig,
   type GroupOptions,
 } from "../../config/options/raft-options.ts";
-import { useNativeShards } from "../../replica/addon/shard-descriptor.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
@@ -288,16 +287,15 @@ export class RaftFleetFunctions {
     checkNoShardName(core, name);
     this.bind(name, module, hook);
     await core.announce([groupModule(name)]);
-    const isNative = useNativeShards();
     const passes = isInMemory(own) ? { passes: true } : {};
-    await waitForInitialNodes(core, name, isNative);
+    await waitForInitialNodes(core, name);
     await addToFleet(core, {
       type: "addGroup",
       name,
       replicas,
       ...own,
       module: groupModule(name),
-      settings: isNative ? { kept: { keyspace: name, ...WHOLE_RANGE, ...passes } } : {},
+      settings: { kept: { keyspace: name, ...WHOLE_RANGE, ...passes } },
       token: randomUUID(),
     });
     const added = core.group(name);

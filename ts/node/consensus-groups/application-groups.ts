@@ -45,19 +45,13 @@ export function findGroup(core: Core, name: string): FleetGroup {
  *
  * @throws `MODULE_NOT_BOUND`
  */
-export async function waitForInitialNodes(
-  core: Core,
-  name: string,
-  isKept: boolean,
-): Promise<void> {
+export async function waitForInitialNodes(core: Core, name: string): Promise<void> {
   // Do not wait: applications add their groups on every start, before binding other modules.
   if (core.group(name) !== undefined) return;
   const module = groupModule(name);
-  await core.controller.waitForStartingNodes(isKept ? null : module);
+  await core.controller.waitForStartingNodes(null);
   const lacksCode = () =>
-    isKept &&
-    core.group(name) === undefined &&
-    isDrainedWithoutSuccessor(core.fleet, core.nodeId, module);
+    core.group(name) === undefined && isDrainedWithoutSuccessor(core.fleet, core.nodeId, module);
   if (lacksCode()) await core.controller.waitForStartingNodes(module);
   if (!lacksCode()) return;
   const message = `this node is drained, and no other has the code of ${name}: bind it there first`;

@@ -3,14 +3,6 @@
  * No encoded value starts with the same byte.
  */
 
-/**
- * Whether new keyspaces and consensus groups use native shards. Compatibility tests set
- * `RAFT_KV_EARLIER_SHARDS=1` to create legacy shards instead.
- */
-export function useNativeShards(): boolean {
-  return process.env.RAFT_KV_EARLIER_SHARDS !== "1";
-}
-
 const MARK = 1;
 /** Marks an ephemeral shard, which is not persisted. */
 const EPHEMERAL_MARK = 2;

@@ -9,6 +9,7 @@ import type {
 import { startCluster } from "../support/cluster.ts";
 import {
   checksumOf,
+  coreOf,
   expectEqualReplicas,
   replicaOf,
   waitForEqualReplicas,
@@ -130,7 +131,7 @@ describe("the consistency check", () => {
     await waitForPlacement(nodes);
     const leader = await nodes[0]!.fleet.whereisLeader("kv_0");
     const follower = nodes[names.findIndex((name) => name !== leader)]!;
-    vi.spyOn(replicaOf(follower, "kv_0").native!, "checksumAt").mockResolvedValue("0".repeat(16));
+    vi.spyOn(coreOf(follower).engine, "shardChecksum").mockResolvedValue("0".repeat(16));
     await eventually("a divergence event", async () => {
       await follower.kv.command("kv", "key", "add");
       return reports.length > 0;
