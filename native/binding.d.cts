@@ -306,6 +306,8 @@ export declare class NativeEngine {
   findChunks(group: number, key: Uint8Array, numbers: Array<number>): Buffer
   /** Returns the status of a native shard, or null if this node does not have it. */
   shardInfo(group: number): NativeShardStatus | null
+  /** Returns the bytes of the key that has most of a shard's bytes, or of another if none has. */
+  dominantKeyBytes(group: number): number
   /**
    * Returns the answer that the shard would give instead of accepting a command, encoded as in
    * the "entry applied" event, or null. Without a key, only key-independent checks run.

@@ -197,6 +197,11 @@ export class NativeShardEngine extends EngineCore {
     return shard?.refreshRecord(seen) ?? null;
   }
 
+  /** Simulated shards stay far below the size at which this is asked. */
+  dominantKeyBytes(): number {
+    return 0;
+  }
+
   shardSummary(group: number): NativeShardSummary | null {
     return this.shardInfo(group);
   }

@@ -132,6 +132,14 @@ impl NativeEngine {
             .with_engine(|engine| Ok(engine.shard_info(group).map(Into::into)))
     }
 
+    /// Returns the bytes of the key that has most of a shard's bytes, or of another if none has.
+    #[napi(catch_unwind)]
+    pub fn dominant_key_bytes(&self, group: f64) -> Result<f64> {
+        let group = id("group", group)?;
+        self.delivery
+            .with_engine(|engine| Ok(engine.dominant_weight(group) as f64))
+    }
+
     /// Returns the answer that the shard would give instead of accepting a command, encoded as in
     /// the "entry applied" event, or null. Without a key, only key-independent checks run.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]

@@ -251,6 +251,12 @@ impl Engine {
         size.unwrap_or_default()
     }
 
+    /// See [`raft_kv_state::Shard::dominant_weight`]. 0 if this node does not have the shard.
+    #[must_use]
+    pub fn dominant_weight(&self, group: u32) -> u64 {
+        self.shard(group, NativeShard::dominant_weight).unwrap_or(0)
+    }
+
     /// Events not yet delivered to the application's hook.
     #[must_use]
     pub fn pending_hook_events(&self, group: u32, query: HookEventQuery) -> Option<HookEvents> {

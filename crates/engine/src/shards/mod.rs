@@ -338,6 +338,11 @@ impl NativeShard {
         self.state.lock().shard.handoff_size(range)
     }
 
+    /// See [`Shard::dominant_weight`].
+    pub(crate) fn dominant_weight(&self) -> u64 {
+        self.state.lock().shard.dominant_weight()
+    }
+
     /// Collects expired keys; see [`Shard::collect_due`].
     pub(crate) fn collect_due(
         &self,

@@ -306,6 +306,13 @@ impl Shard {
         self.table.weight()
     }
 
+    /// The weight of the key that has more than half of the [`weight`](Self::weight), or of some
+    /// other key if none has. Reads one path of the table, and nothing from disk.
+    #[must_use]
+    pub fn dominant_weight(&self) -> u64 {
+        self.table.dominant_weight()
+    }
+
     /// The highest [`weight`](Self::weight) at any lower layer of the snapshot that the state was
     /// loaded from.
     #[must_use]

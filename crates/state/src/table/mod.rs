@@ -273,6 +273,11 @@ impl Table {
         self.root.total().weight
     }
 
+    /// See [`Shard::dominant_weight`](crate::Shard::dominant_weight).
+    pub(crate) fn dominant_weight(&self) -> u64 {
+        self.root.dominant_weight()
+    }
+
     /// Whether any records may be evicted.
     pub(crate) fn has_evicted_keys(&self) -> bool {
         self.index_bytes.is_some()

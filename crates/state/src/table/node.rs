@@ -265,6 +265,22 @@ impl Node {
         }
     }
 
+    /// The weight of the record that following the heaviest children leads to. An evicted leaf
+    /// counts as one record, because a large one holds a single hash.
+    pub(super) fn dominant_weight(&self) -> u64 {
+        match self {
+            Self::Empty | Self::Evicted(_) => self.total().weight,
+            Self::Leaf(records) => {
+                let weights = records.iter().map(|record| record.total().weight);
+                weights.max().unwrap_or(0)
+            }
+            Self::Branch(branch) => {
+                let heaviest = branch.children.iter().max_by_key(|it| it.total().weight);
+                heaviest.map_or(0, Self::dominant_weight)
+            }
+        }
+    }
+
     pub(super) fn tally_within(&self, span: Span, range: HashRange) -> Tally {
         if span.end() <= range.start() || range.end() <= span.base {
             return Tally::default();

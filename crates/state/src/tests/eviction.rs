@@ -85,6 +85,16 @@ pub(super) fn filled(keys: u16) -> Shard {
 }
 
 #[test]
+fn a_key_with_most_of_the_weight_is_found_in_memory_and_on_disk() {
+    let mut shard = filled(2_000);
+    assert!(shard.dominant_weight() < 1_000);
+    set(&mut shard, 7, 1_000_000);
+    for weight in [&shard, &evicted_copy(&shard)].map(Shard::dominant_weight) {
+        assert!((1_000_000..1_001_000).contains(&weight), "{weight}");
+    }
+}
+
+#[test]
 fn the_index_uses_a_few_bytes_per_key_and_reports_them() {
     let mut in_memory = filled(0);
     (0..10_000).for_each(|key| set_expiring(&mut in_memory, key, 100, 0));
