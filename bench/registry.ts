@@ -11,6 +11,7 @@ import { expiry } from "./workloads/expiry.ts";
 import { filling } from "./workloads/filling.ts";
 import { growing } from "./workloads/growing.ts";
 import { idle, idleMembers } from "./workloads/idle.ts";
+import { ids } from "./workloads/ids.ts";
 import { importing } from "./workloads/import.ts";
 import { large } from "./workloads/large.ts";
 import { largeAnswers } from "./workloads/large-answers.ts";
@@ -47,7 +48,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing, spreading],
-  shardSize,
+  ...[shardSize, ids],
   ...[orderedFilling, listing, prefixes],
   ...[
     store,

@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (6811e3136f284f07) by `npm run build`. Private.
+// Generated from crates/addon/src (3e5d9bfdcab79d78) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -314,8 +314,13 @@ export declare class NativeEngine {
    */
   precheckCommand(group: number, node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
   /**
-   * Looks up an idempotency key. `request` is the number derived from the key and the command's
-   * id. Returns null if there is no such shard.
+   * Returns the reply stored for an idempotency key, or null. `name` is the hash of the key and
+   * the command's id.
+   */
+  findId(group: number, key: Uint8Array, name: Uint8Array): Buffer | null
+  /**
+   * Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number
+   * derived from the key and the command's id. Returns null if there is no such shard.
    */
   lookupId(group: number, key: Uint8Array, request: number): Buffer | null
   /** Whether a transaction may be changing a key, so that its record must not be served. */
@@ -397,7 +402,9 @@ export declare class NativeStandaloneShard {
    * the "entry applied" event, or null. Without a key, only key-independent checks run.
    */
   precheckCommand(node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
-  /** Looks up an idempotency key. `group` is this shard's group id. */
+  /** Returns the reply stored for an idempotency key, or null. */
+  findId(key: Uint8Array, name: Uint8Array): Buffer | null
+  /** Chooses the session for an idempotency key of 0.4.0. `group` is this shard's group id. */
   lookupId(group: number, key: Uint8Array, request: number): Buffer
   /** Whether a transaction is changing a key. */
   mayBeLocked(key: Uint8Array): boolean
@@ -608,6 +615,16 @@ export interface NativeShardStatus {
   bytes: number
   /** The hash below which all keys are in the ordered index; 0 without an index. */
   indexedBelow: number
+  /** The number of idempotency keys, without those in the format of 0.4.0. */
+  ids: number
+  /** Their approximate memory use. */
+  idBytes: number
+  /** The part of that which came from other shards. */
+  receivedIdBytes: number
+  /** The reading of the ID clock, in milliseconds; 0 until it is first used. */
+  idClock: number
+  /** Whether the ID clock has anything to expire. */
+  hasIds: boolean
 }
 
 /** Counters since the engine was opened, and current gauges. */

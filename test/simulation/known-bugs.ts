@@ -25,7 +25,6 @@ import {
 import { CachedKey } from "../../ts/shard/leader/cache/cached-key.ts";
 import { ExpiryScanner } from "../../ts/shard/leader/expiry/expiry.ts";
 import type { Call } from "../../ts/shard/leader/intake/calls.ts";
-import { IdempotencyKey } from "../../ts/shard/leader/intake/idempotency.ts";
 import { Senders } from "../../ts/shard/leader/intake/senders.ts";
 import { NativeShard } from "../../ts/shard/leader/native-shard.ts";
 import { CommitRecords } from "../../ts/shard/leader/transactions/commit-records.ts";
@@ -33,6 +32,7 @@ import { KeyLocks } from "../../ts/shard/leader/transactions/key-locks.ts";
 import type { Pause } from "../../ts/shard/leader/transactions/pauses.ts";
 import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-transactions.ts";
 import { KeyQueues } from "../../ts/shard/leader/write/key-queues.ts";
+import { ShardIds } from "../../ts/shard/leader/write/shard-ids.ts";
 import { EMPTY_TALLY, NONE, withCertificate } from "../unit/cluster/resharding/certificate.ts";
 import { EngineCore } from "./engine-core.ts";
 import { eventFrames } from "./frames.ts";
@@ -220,7 +220,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
   },
   {
     name: "a repeated idempotency key runs its command again",
-    inject: () => patch(IdempotencyKey.prototype, "find", () => () => RUN_AGAIN),
+    inject: () => patch(ShardIds.prototype, "find", () => () => RUN_AGAIN),
     violation: /took effect 2 times|returned \d+, and then \d+/,
     seed: 1,
   },

@@ -162,6 +162,10 @@ export class NativeShardEngine extends EngineCore {
     return this.shard(group)?.collectDue(now, isTold, ...portion) ?? Buffer.alloc(12);
   }
 
+  findId(group: number, key: Uint8Array, name: Uint8Array): Buffer | null {
+    return this.shard(group)?.findId(key, name) ?? null;
+  }
+
   lookupId(group: number, key: Uint8Array, request: number): Buffer | null {
     return this.shard(group)?.lookupId(group, key, request) ?? null;
   }

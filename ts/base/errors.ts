@@ -23,6 +23,7 @@ export type BudgetName =
   | "query_queue_delay"
   | "local_query_delay"
   | "hook_backlog"
+  | "idempotency_keys"
   | "outgoing_rpcs"
   | "incoming_rpcs"
   | "peer_queue"

@@ -4,7 +4,7 @@ import { overloaded, TurnBudget } from "../base/flow/budget.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
 import { Refusal } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
-import { isClearDenied, isUnreadable, isWithdrawn } from "../shard/protocol/refusals.ts";
+import { isClearDenied, isIdsFull, isUnreadable, isWithdrawn } from "../shard/protocol/refusals.ts";
 
 /** Errors of unserved calls that capture a stack trace, per second. */
 export const STACKS_PER_SECOND_MAX = 1_000;
@@ -190,6 +190,12 @@ export function commandError(refusal: Refusal, target: CallTarget, id?: string):
   const details = { outcome: "not applied", ...target } as const;
   if (isWithdrawn(refusal)) return overloadError("command_queue_delay", target);
   if (id !== undefined && isUnreadable(refusal)) return idempotencyUnavailable(target);
+  if (id !== undefined && isIdsFull(refusal))
+    return overloaded(
+      "idempotency_keys",
+      refusal.message + suffixOf(target, "not applied"),
+      target,
+    );
   if (isClearDenied(refusal)) return new RaftKVError("ACCESS_DENIED", refusal.message, details);
   if (id !== undefined && refusal.code === "REJECTED") {
     const advice =

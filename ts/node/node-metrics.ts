@@ -20,10 +20,12 @@ import {
 import { isOnProbation } from "../cluster/placement/safety.ts";
 import { FLEET_GROUP } from "../cluster/placement/state.ts";
 import type { RaftKVEvents } from "../config/logging/events.ts";
+import { chargedIdBytes } from "../shard/leader/write/shard-ids.ts";
 import { ownCallCounts } from "./core/call-counts.ts";
 import type { Core } from "./core/core.ts";
 import type { LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";
 import { unavailableGroups } from "./readiness.ts";
+import { idCapacityOf } from "./wiring/shard-context.ts";
 
 /** Options of `RaftFleet.metrics`. */
 export interface MetricsOptions {
@@ -49,6 +51,7 @@ export function nodeMetrics(
   ownCalls(out, core, keyspaces);
   if (core.reporter === undefined) clientCalls(out, core);
   leaderWork(out, core, keyspaces);
+  idempotencyKeys(out, core);
   engine(out, core);
   cache(out, keyspaces);
   groups(out, core);
@@ -215,6 +218,18 @@ function leaderWork(out: Exposition, { coordinator }: Core, keyspaces: LocalKeys
   );
   out.gauge("transaction_locked_keys", "Keys locked on the shards led here.", lockedKeys);
   out.gauge("transaction_oldest_lock_seconds", "Age of the oldest such lock.", oldestLockMs / 1000);
+}
+
+function idempotencyKeys(out: Exposition, core: Core): void {
+  const shards = [...core.host.all()].flatMap(({ group }) => core.engine.shardInfo(group) ?? []);
+  const total = (field: "ids" | "idBytes") => sum(shards.map((shard) => shard[field]));
+  out.gauge("idempotency_keys", "Idempotency keys in this node's replicas.", total("ids"));
+  out.gauge("idempotency_key_bytes", "Memory that they use.", total("idBytes"));
+  out.gauge(
+    "idempotency_capacity_used_max",
+    "Greatest share of a shard's capacity that they use. From 1, it refuses new ones.",
+    Math.max(0, ...shards.map(chargedIdBytes)) / idCapacityOf(core),
+  );
 }
 
 function engine(out: Exposition, core: Core): void {

@@ -75,10 +75,7 @@ impl NativeEngine {
         blocking: bool,
     ) -> Result<Page<'env>> {
         let (group, transfer) = (id("group", group)?, number("transfer", transfer)?);
-        let (after, from) = (
-            number("after", after)?,
-            integer("from", from, HASH_MAX)? as u32,
-        );
+        let (after, from) = (number("after", after)?, id("from", from)?);
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
         self.page(env, group, blocking, move |engine| {
             let copied = engine.copy_shard(group, transfer, after, from, bytes_max)?;

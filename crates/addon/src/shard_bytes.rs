@@ -9,7 +9,7 @@ use raft_kv_state::{
 };
 
 use crate::arguments::{integer, number};
-use crate::errors::Result;
+use crate::errors::{Result, invalid};
 use crate::limits::{ID_MAX, KEYS_PAGE_BYTES};
 
 const RECORD_HEADER_BYTES: usize = 28;
@@ -104,6 +104,12 @@ fn encode_outcome(outcome: &Outcome<Arc<[u8]>>) -> Buffer {
         Outcome::Rejected(bytes) => (2, bytes),
     };
     [&[kind], &bytes[..]].concat().into()
+}
+
+/// Reads an idempotency key from the start of the hash that is passed to `findId`.
+pub fn id_name(name: &[u8]) -> Result<u64> {
+    let id = name.first_chunk().copied().map(u64::from_be_bytes);
+    id.ok_or_else(|| invalid("name must have at least 8 bytes"))
 }
 
 /// Encodes the result of `lookupId`.

@@ -15,7 +15,7 @@ use crate::{
     promise::promise,
     shard_bytes::{
         encode_answer, encode_chunks, encode_expiry_batch, encode_hook_events, encode_id_lookup,
-        encode_record, expiry_limits, put_item, record_to_vec,
+        encode_record, expiry_limits, id_name, put_item, record_to_vec,
     },
 };
 
@@ -158,8 +158,17 @@ impl NativeEngine {
         Ok(answer.as_ref().map(encode_answer))
     }
 
-    /// Looks up an idempotency key. `request` is the number derived from the key and the command's
-    /// id. Returns null if there is no such shard.
+    /// Returns the reply stored for an idempotency key, or null. `name` is the hash of the key and
+    /// the command's id.
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    pub fn find_id(&self, group: f64, key: &[u8], name: &[u8]) -> Result<Option<Buffer>> {
+        let (group, name) = (id("group", group)?, id_name(name)?);
+        self.delivery
+            .with_engine(|engine| Ok(engine.find_id(group, key, name).map(Buffer::from)))
+    }
+
+    /// Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number
+    /// derived from the key and the command's id. Returns null if there is no such shard.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn lookup_id(&self, group: f64, key: &[u8], request: f64) -> Result<Option<Buffer>> {
         let (group, request) = (id("group", group)?, number("request", request)?);
@@ -315,6 +324,16 @@ pub struct NativeShardStatus {
     pub bytes: f64,
     /// The hash below which all keys are in the ordered index; 0 without an index.
     pub indexed_below: u32,
+    /// The number of idempotency keys, without those in the format of 0.4.0.
+    pub ids: f64,
+    /// Their approximate memory use.
+    pub id_bytes: f64,
+    /// The part of that which came from other shards.
+    pub received_id_bytes: f64,
+    /// The reading of the ID clock, in milliseconds; 0 until it is first used.
+    pub id_clock: f64,
+    /// Whether the ID clock has anything to expire.
+    pub has_ids: bool,
 }
 
 impl From<NativeShardInfo> for NativeShardStatus {
@@ -336,6 +355,11 @@ impl From<NativeShardInfo> for NativeShardStatus {
             size: info.size,
             bytes: info.weight as f64,
             indexed_below: info.indexed_below.unwrap_or(0),
+            ids: info.ids.count as f64,
+            id_bytes: info.ids.bytes as f64,
+            received_id_bytes: info.ids.received_bytes as f64,
+            id_clock: info.id_clock_ms as f64,
+            has_ids: info.has_ids,
         }
     }
 }

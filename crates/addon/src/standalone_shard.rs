@@ -17,7 +17,7 @@ use crate::{
     rebuilds::NativeShardState,
     shard_bytes::{
         encode_answer, encode_chunks, encode_copy_batch, encode_expiry_batch, encode_hook_events,
-        encode_id_lookup, encode_record, expiry_limits, keys_page,
+        encode_id_lookup, encode_record, expiry_limits, id_name, keys_page,
     },
     shards::{NativeShardStatus, hook_event_query, js_result, origin},
     tracked::{NativeTrackedRecord, RecordUpdate},
@@ -116,7 +116,13 @@ impl NativeStandaloneShard {
         Ok(answer.as_ref().map(encode_answer))
     }
 
-    /// Looks up an idempotency key. `group` is this shard's group id.
+    /// Returns the reply stored for an idempotency key, or null.
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    pub fn find_id(&self, key: &[u8], name: &[u8]) -> Result<Option<Buffer>> {
+        Ok(self.shard.find_id(key, id_name(name)?).map(Buffer::from))
+    }
+
+    /// Chooses the session for an idempotency key of 0.4.0. `group` is this shard's group id.
     #[napi(catch_unwind)]
     pub fn lookup_id(&self, group: f64, key: &[u8], request: f64) -> Result<Buffer> {
         let (group, request) = (id("group", group)?, number("request", request)?);
@@ -182,7 +188,7 @@ impl NativeStandaloneShard {
         max_bytes: f64,
     ) -> Result<Option<Buffer>> {
         let (transfer, after) = (number("transfer", transfer)?, number("after", after)?);
-        let from = integer("from", from, HASH_MAX)? as u32;
+        let from = id("from", from)?;
         let bytes_max = integer("maxBytes", max_bytes, ID_MAX)? as usize;
         let copied = js_result(self.shard.copy(transfer, after, from, bytes_max))?;
         Ok(copied.as_ref().map(encode_copy_batch))

@@ -11,6 +11,8 @@
 //! - **A request takes effect at most once**, however many leaders execute it. Its result is
 //!   retained until the log records the sender's acknowledgement. If its session is evicted first,
 //!   the eviction fence refuses its retries.
+//! - **An idempotency key is stored with its mutation,** moves with its key, and is dropped only
+//!   when it is old.
 //! - **A refused mutation changes no key, version, count or result.** It only marks its requests as
 //!   awaiting retry.
 //! - **Retries keep their order.** A request that is awaiting retry blocks later requests of the
@@ -34,6 +36,7 @@
 //! - `snapshot`: writes and loads snapshots, and reads evicted keys from them
 //! - `shard`: the whole state: applies entries and serves reads
 //! - `sessions`: request deduplication and retry ordering
+//! - `ids`: idempotency keys
 //! - `table`: keys and values in hash order, and the optional index in key order
 //! - `entry`: the log entry format
 //! - `freeing`: hands large unreachable trees to another thread
@@ -45,6 +48,7 @@ mod entry;
 mod freeing;
 mod guards;
 mod hash_search;
+mod ids;
 mod legacy_tally;
 mod limits;
 mod sessions;
@@ -60,13 +64,14 @@ pub use amount::Amount;
 pub use encoding::Malformed;
 pub use entry::{
     Action, CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, Decision,
-    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, Mutation, Origin, Outcome,
-    RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step, TransactionStep,
-    Transfer, Writes, put_chunk,
+    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, HandedOffSegment, Mutation, NewIds,
+    Origin, Outcome, RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step,
+    TransactionStep, Transfer, Writes, put_chunk,
 };
 pub use freeing::{Garbage, discard_garbage_with, free_here};
 #[cfg(feature = "testing")]
 pub use guards::{Guard, without};
+pub use ids::IdUsage;
 pub use sessions::{HandoffSize, IdempotencyLookup, UnacknowledgedResults};
 pub use shard::{
     Answer, ApplyResult, CopyBatch, Effect, ExpiryBatch, ExpiryLimits, HookEventQuery, HookEvents,

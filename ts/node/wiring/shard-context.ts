@@ -10,6 +10,7 @@ import { CacheEvictor } from "../../shard/leader/cache/key-cache.ts";
 import { DecodeLimiter } from "../../shard/leader/read/key-lookup.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { ProposalPacer } from "../../shard/leader/write/pacer.ts";
+import { SHARD_ID_BYTES_MAX } from "../../shard/leader/write/shard-ids.ts";
 import type { Core } from "../core/core.ts";
 
 /** The node services that a group's leader needs to run commands. */
@@ -41,6 +42,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
     spool: core.spool,
     transactionPeers: core.transactionRouter,
     pacer: pacerOf(core),
+    ids: { bytesMax: idCapacityOf(core), features: core.features },
     decodeLimiter: decodeLimiterOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     notifyChanged: (to, keyspace, hashes) => waitsOf(to).notify(to, keyspace, hashes),
@@ -48,6 +50,11 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
       if (await hasNextEntry(core, group, after)) sendEntryNotification(waitsOf(to), to, group);
     },
   };
+}
+
+/** The bytes of idempotency keys at which a shard that this node leads refuses new ones. */
+export function idCapacityOf({ settings }: Core): number {
+  return Math.min(SHARD_ID_BYTES_MAX, settings.memory);
 }
 
 /** Memoizes a factory per node. */

@@ -44,6 +44,7 @@ const CALL = 15;
 const FRAGMENT = 37;
 const STAMPS = 39;
 const INDEX_KEYS = 61;
+const IDS = 63;
 
 const FRAGMENT_BYTES = 1024 * 1024;
 
@@ -256,6 +257,18 @@ export class EntryWriter {
     this.addHook(NOTHING);
   }
 
+  /** Adds a reading of the ID clock, and the idempotency keys of the preceding mutation. */
+  addIds(clock: number, ids: readonly NewId[]): void {
+    const { entry } = this;
+    const section = this.beginSection(IDS);
+    writeLong(entry, clock);
+    for (const { name, reply } of ids) {
+      writeBytes(entry, name);
+      writeSized(entry, reply);
+    }
+    endSized(entry, section);
+  }
+
   /** Adds sections that are already encoded. */
   addSections(sections: Uint8Array): void {
     writeBytes(this.entry, sections);
@@ -299,6 +312,13 @@ export interface Outcome {
   readonly sender: EntrySession;
   readonly request: number;
   readonly result: Result;
+}
+
+/** An idempotency key to store. */
+export interface NewId {
+  /** Eight bytes of the hash of key and id. */
+  readonly name: Uint8Array;
+  readonly reply: Uint8Array;
 }
 
 /** A key's state after a batch. */
@@ -638,15 +658,7 @@ export function readAnswer(r: Reader): Answer {
 /** Decodes the stored result of an already applied command. */
 function readOutcome(r: Reader): Result {
   const kind = readVarint(r);
-  return outcomeOf(kind, readPart(r));
-}
-
-/** Decodes the result of an idempotency lookup: a kind byte followed by the payload. */
-export function readStoredResult(kept: Uint8Array): Result {
-  return outcomeOf(kept[0] as number, kept.slice(1));
-}
-
-function outcomeOf(kind: number, bytes: Uint8Array): Result {
+  const bytes = readPart(r);
   if (kind === 0) return new EncodedResult(bytes);
   return new Refusal(kind === 1 ? "COMMAND_FAILED" : "REJECTED", Buffer.from(bytes).toString());
 }

@@ -108,6 +108,7 @@ export class Leadership {
       alarmRunner,
       time,
       pacer: context.pacer,
+      ids: context.ids,
       heap: context.heap,
       expiry: context.expiry,
       resume: (run) => this.resume(run),
@@ -279,6 +280,7 @@ export class Leadership {
   begin(): void {
     this.clock.lead(this.queues.inFlight.hasUnanswered);
     this.scanner.start();
+    this.queues.ids.start();
     this.transactions.begin();
   }
 
@@ -392,7 +394,8 @@ export class Leadership {
         // The handoff then finds its transfer aborted, unless an earlier handoff was in flight.
         if (fault !== null)
           this.sendStep({ type: "abort", transfer: step.transfer }, () => undefined);
-        if (step.type === "begin") this.queues.evictIds();
+        if (step.type === "begin") this.queues.ids.beforeSending(this.queues.sessions.senders);
+        if (step.type === "open") this.queues.ids.beforeReceiving();
         this.clock.now();
         this.sendStep(step, onResult);
       };
@@ -455,6 +458,7 @@ export class Leadership {
     this.queues.clear();
     this.alarms.clear();
     this.scanner.stop();
+    this.queues.ids.stop();
     this.transactions.stop();
     this.transactions.reset();
   }
@@ -467,6 +471,7 @@ export class Leadership {
 
   stepDown(): void {
     this.queues.hookQueue.stop();
+    this.queues.ids.stop();
     this.scanner.stop();
     this.transactions.stop();
     this.giveUp(this.queues.busy());

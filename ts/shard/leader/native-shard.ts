@@ -186,6 +186,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       submitter: place.submitter,
       heap,
       pacer,
+      ids: place.ids,
       hasOthers: place.hasOthers,
       shard: this,
       keys: this.keys,

@@ -13,6 +13,7 @@ import type { Callers, SendResults, Submitter } from "./intake/calls.ts";
 import type { DecodeLimiter } from "./read/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { ProposalPacer } from "./write/pacer.ts";
+import type { IdSettings } from "./write/shard-ids.ts";
 
 /** The node's holding area for payloads that are too large for one message. */
 export interface LocalSpool {
@@ -53,6 +54,7 @@ export interface ShardContext {
   readonly notifyOfEntry: (node: number, group: number, after: number) => void;
   readonly heap: CacheEvictor;
   readonly pacer: ProposalPacer;
+  readonly ids: IdSettings;
   readonly spool: LocalSpool;
   readonly transactionPeers: TransactionPeers;
   readonly decodeLimiter: DecodeLimiter;

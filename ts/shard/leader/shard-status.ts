@@ -20,6 +20,11 @@ export const UNINITIALIZED_INFO: NativeShardInfo = {
   applied: 0,
   time: 0,
   indexedBelow: 0,
+  ids: 0,
+  idBytes: 0,
+  receivedIdBytes: 0,
+  idClock: 0,
+  hasIds: false,
 };
 
 /** The status name that applications see. */

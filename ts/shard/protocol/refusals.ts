@@ -35,6 +35,22 @@ export function isClearDenied({ code, message }: Refusal): boolean {
   return code === "REJECTED" && message.startsWith(CLEAR_DENIED_PREFIX);
 }
 
+const IDS_FULL_PREFIX = "the shard has no room for another id";
+
+/** The refusal for a new idempotency key. A caller of 0.4.0 reports it as a failed command. */
+export function idsFull(bytesMax: number): Refusal {
+  const message =
+    `${IDS_FULL_PREFIX}, because it keeps each for ten minutes in at most ` +
+    `${Math.round(bytesMax / 2 ** 20)} MiB. Retry later with the same id. For a higher rate, ` +
+    "return smaller results or spread the keys over more shards";
+  return new Refusal("COMMAND_FAILED", message);
+}
+
+/** Recognizes the refusal of `idsFull`. */
+export function isIdsFull({ code, message }: Refusal): boolean {
+  return code === "COMMAND_FAILED" && message.startsWith(IDS_FULL_PREFIX);
+}
+
 const BAD_STAMP_PREFIX = "the stamp is out of range; the current stamp is ";
 
 /** The eviction fence's refusal. `current` is a stamp that the shard would accept. */

@@ -224,7 +224,13 @@ impl Engine {
         self.shard(group, |shard| shard.precheck_single(origin, key))?
     }
 
-    /// Looks up an idempotency key; see [`raft_kv_state::Shard::lookup_id`].
+    /// Looks up an idempotency key; see [`raft_kv_state::Shard::find_id`].
+    #[must_use]
+    pub fn find_id(&self, group: u32, key: &[u8], id: u64) -> Option<Vec<u8>> {
+        self.shard(group, |shard| shard.find_id(key, id))?
+    }
+
+    /// See [`raft_kv_state::Shard::lookup_id`].
     #[must_use]
     pub fn lookup_id(&self, group: u32, key: &[u8], request: u64) -> Option<IdempotencyLookup> {
         self.shard(group, |shard| shard.lookup_id(group, key, request))

@@ -1,6 +1,6 @@
 //! The status that a native shard reports.
 
-use raft_kv_state::{Shard, Transfer};
+use raft_kv_state::{IdUsage, Shard, Transfer};
 
 /// A summary of a native shard's state.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,6 +31,12 @@ pub struct NativeShardInfo {
     pub weight: u64,
     /// See [`Shard::indexed_below`].
     pub indexed_below: Option<u32>,
+    /// See [`Shard::id_usage`].
+    pub ids: IdUsage,
+    /// See [`Shard::id_clock_ms`].
+    pub id_clock_ms: u64,
+    /// See [`Shard::has_ids`].
+    pub has_ids: bool,
 }
 
 impl NativeShardInfo {
@@ -52,6 +58,9 @@ impl NativeShardInfo {
             size: tally.size().get(),
             weight: shard.weight(),
             indexed_below: shard.indexed_below(),
+            ids: shard.id_usage(),
+            id_clock_ms: shard.id_clock_ms(),
+            has_ids: shard.has_ids(),
         }
     }
 }

@@ -213,10 +213,11 @@ impl NativeShard {
         self.memory.changed(before, bytes);
         // Feed memory above the minimum comes from a fixed node-wide budget.
         let feed = self.feed.bytes().min(FEED_BYTES_MIN);
-        let overhead = GROUP_BYTES + feed + state.shard.index_bytes();
+        let ids = state.shard.id_usage().bytes;
+        let overhead = GROUP_BYTES + feed + state.shard.index_bytes() + ids;
         let before = self.overhead.swap(overhead, Ordering::Relaxed);
         self.memory.overhead_changed(before, overhead);
-        self.shrinking.changed(state.shard.weight());
+        self.shrinking.changed(state.shard.weight() + ids);
         self.has_evicted_keys
             .store(state.shard.has_evicted_keys(), Ordering::Relaxed);
         self.has_transactions
@@ -370,6 +371,11 @@ impl NativeShard {
     /// See [`Shard::precheck_single`].
     pub(crate) fn precheck_single(&self, origin: Origin, key: Option<&[u8]>) -> Option<Answer> {
         self.state.lock().shard.precheck_single(origin, key)
+    }
+
+    /// See [`Shard::find_id`].
+    pub(crate) fn find_id(&self, key: &[u8], id: u64) -> Option<Vec<u8>> {
+        self.state.lock().shard.find_id(key, id)
     }
 
     /// See [`Shard::lookup_id`].

@@ -2,6 +2,7 @@
 
 mod chunk_patch;
 mod commands;
+mod ids;
 mod mutation;
 mod outcome;
 mod stamps;
@@ -10,6 +11,8 @@ mod transaction;
 
 pub use chunk_patch::{ChunkPatch, put_chunk};
 pub use commands::Commands;
+pub(crate) use ids::read_id;
+pub use ids::{HandedOffSegment, NewIds};
 pub use mutation::{CHAINED_BASE, Change, Command, Mutation};
 pub(crate) use mutation::{check_key, check_request};
 pub use outcome::Outcome;
@@ -113,6 +116,8 @@ pub enum Section<'a> {
         /// The command's encoded argument.
         argument: &'a [u8],
     },
+    /// A reading of the ID clock, and the idempotency keys of the preceding mutation.
+    Ids(NewIds<'a>),
     /// Records that hook events were delivered.
     HookDelivered {
         /// The last log index whose events were delivered.
@@ -143,6 +148,7 @@ const HOOK_DELIVERED: u64 = 33;
 const FRAGMENT: u64 = 37;
 const STAMPS: u64 = 39;
 const INDEX_KEYS: u64 = 61;
+const IDS: u64 = 63;
 
 impl<'a> Entry<'a> {
     /// Encodes the entry. Validates it as `decode` does, so that invalid entries never reach a log.
@@ -222,7 +228,7 @@ impl<'a> Entry<'a> {
                 // A resolve changes only locked keys, which no replica serves.
                 transaction::RESOLVE | transaction::RECOVER | transaction::FORGET => {}
                 mutation::KEEP | step::CALL | CHECK | HOOK | HOOK_DELIVERED | STAMPS => {}
-                INDEX_KEYS => {}
+                INDEX_KEYS | IDS => {}
                 _ => return false,
             }
         }
@@ -328,6 +334,10 @@ impl<'a> Section<'a> {
             Self::Transaction(step) => step.put(out),
             Self::Check => CHECK,
             Self::IndexKeys => INDEX_KEYS,
+            Self::Ids(new) => {
+                new.put(out);
+                IDS
+            }
             Self::Stamps(ranges) => {
                 ranges.iter().for_each(|range| range.put(out));
                 STAMPS
@@ -364,6 +374,7 @@ impl<'a> Section<'a> {
             | transaction::FORGET => Self::Transaction(TransactionStep::read(kind, &mut content)?),
             CHECK => Self::Check,
             INDEX_KEYS => Self::IndexKeys,
+            IDS => Self::Ids(NewIds::read(&mut content)?),
             STAMPS => Self::Stamps(StampRange::read_all(&mut content)?),
             HOOK => Self::Hook {
                 argument: content.rest(),
@@ -396,6 +407,8 @@ struct Validator<'a> {
     key: Option<&'a [u8]>,
     /// Whether a hook section may follow that mutation.
     may_hook: bool,
+    /// Whether only hook sections have followed that mutation.
+    may_store_ids: bool,
     /// Whether the sections are the writes of a transaction, which cannot nest further.
     is_nested: bool,
 }
@@ -413,6 +426,7 @@ impl<'a> Validator<'a> {
             sessions: sessions.len(),
             key: None,
             may_hook: false,
+            may_store_ids: false,
             is_nested: false,
         })
     }
@@ -423,6 +437,7 @@ impl<'a> Validator<'a> {
             sessions: 1,
             key: None,
             may_hook: false,
+            may_store_ids: false,
             is_nested: true,
         }
     }
@@ -431,6 +446,7 @@ impl<'a> Validator<'a> {
     fn mutation(&mut self, mutation: &Mutation<'a>) -> Result<(), Malformed> {
         let old = self.key.replace(mutation.key);
         self.may_hook = mutation.commands.len() < 2;
+        self.may_store_ids = true;
         if mutation.base == CHAINED_BASE && old != Some(mutation.key) {
             return Err(Malformed(
                 "a chained mutation has no predecessor on its key",
@@ -440,8 +456,12 @@ impl<'a> Validator<'a> {
     }
 
     fn section(&mut self, section: &Section<'a>) -> Result<(), Malformed> {
+        let may_store_ids = self.may_store_ids;
+        self.may_store_ids &= matches!(section, Section::Hook { .. });
         match section {
             Section::Mutation(mutation) => self.mutation(mutation),
+            Section::Ids(new) if may_store_ids || new.ids.is_empty() => new.check(),
+            Section::Ids(_) => Err(Malformed("idempotency keys must follow their mutation")),
             Section::Hook { .. } => match std::mem::take(&mut self.may_hook) {
                 true => Ok(()),
                 false => Err(Malformed(

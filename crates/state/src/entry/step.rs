@@ -9,7 +9,7 @@ use crate::encoding::{Malformed, Reader, put_bytes, put_varint};
 use crate::limits::NUMBER_MAX;
 use crate::tally::Tally;
 
-use super::{Fence, Origin, Outcome, SessionMark};
+use super::{Fence, HandedOffSegment, Origin, Outcome, SessionMark};
 
 /// A command that the leader could not execute because the shard does not own its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +97,8 @@ pub struct Certificate {
     pub hooks: Vec<u8>,
     /// The sender's eviction fence, if it is enabled.
     pub fence: Option<Fence>,
+    /// The sender's segments of idempotency keys. There are none without a fence.
+    pub ids: Vec<HandedOffSegment>,
 }
 
 /// Deduplication state of one request, which moves with its key.
@@ -227,10 +229,16 @@ impl<'a> Step<'a> {
                 keys: reader.bytes()?,
             },
             HAND_OFF => Self::HandOff { transfer },
-            OPEN => Self::Open {
-                transfer,
-                certificate: Arc::new(Certificate::read(reader, true)?),
-            },
+            OPEN => {
+                let mut certificate = Certificate::read(reader, true)?;
+                if !reader.is_empty() {
+                    certificate.read_ids(reader)?;
+                }
+                Self::Open {
+                    transfer,
+                    certificate: Arc::new(certificate),
+                }
+            }
             ADOPT => Self::Adopt {
                 transfer,
                 certificate: Arc::new(Certificate::read(reader, false)?),
@@ -302,6 +310,21 @@ impl Certificate {
         if let Some(fence) = &self.fence {
             fence.put(out);
         }
+        if !self.ids.is_empty() {
+            put_varint(out, self.ids.len() as u64);
+            self.ids.iter().for_each(|segment| segment.put(out));
+        }
+    }
+
+    /// Reads the segments that follow the fence.
+    pub(crate) fn read_ids(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
+        for _ in 0..reader.varint()? {
+            self.ids.push(HandedOffSegment::read(reader)?);
+        }
+        match self.ids.is_empty() {
+            true => Err(Malformed("a certificate has an empty list of segments")),
+            false => Ok(()),
+        }
     }
 
     /// With `may_have_fence`, any input after the hook events starts with a fence.
@@ -348,6 +371,7 @@ impl Certificate {
             results,
             hooks,
             fence,
+            ids: Vec::new(),
         };
         certificate.check()?;
         Ok(certificate)

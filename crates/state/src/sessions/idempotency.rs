@@ -1,4 +1,5 @@
-//! Idempotency keys (command ids), which deduplicate commands across restarts and nodes.
+//! Idempotency keys as 0.4.0 stores them. Leaders write them this way until feature level 4 is
+//! enabled; after that, they are only read until they expire.
 //!
 //! An id is stored as a request of a *synthetic session*, one that belongs to no real node. The
 //! leader derives the request number from the key and the id, so the result is retained and
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 use crate::entry::{Outcome, SessionMark};
 use crate::limits::{NUMBER_MAX, SESSIONS_MAX};
+use crate::small_bytes::SmallBytes;
 
 use super::Sessions;
 use super::clients::is_client;
@@ -30,6 +32,13 @@ const EVICTED_SESSIONS_MAX: usize = SESSIONS_MAX / 4;
 /// Bytes of results per synthetic session, the unit of eviction.
 pub(crate) const ID_SESSION_BYTES: u64 = IDS_BYTES_MAX / 8;
 
+/// A request number is the upper part of an id.
+const REQUEST_SHIFT: u32 = 12;
+
+/// A result in a session starts with a checksum of 16 bytes, and a reply with the first 8 of them.
+const CHECKSUM_BYTES: usize = 16;
+const REPLY_CHECKSUM_BYTES: usize = 8;
+
 /// The first synthetic node id. Members' ids have 52 bits.
 const FIRST_NODE: u64 = 1 << 52;
 /// A synthetic node id holds the group, the low bits of the transfer number, and a session slot.
@@ -40,6 +49,13 @@ const SESSION_SLOTS: u64 = 1 << TRANSFER_SHIFT;
 
 pub(super) fn is_synthetic(node: u64) -> bool {
     node >= FIRST_NODE && !is_client(node)
+}
+
+impl SessionMark {
+    /// Whether this is a synthetic session.
+    pub(crate) fn holds_ids(&self) -> bool {
+        is_synthetic(self.node)
+    }
 }
 
 /// The information that a leader needs before it executes a command with an idempotency key.
@@ -54,6 +70,32 @@ pub struct IdempotencyLookup {
 }
 
 impl Sessions {
+    /// The reply for an id that a synthetic session holds.
+    pub(crate) fn find_id(&self, id: u64) -> Option<Vec<u8>> {
+        let result = self.find_request(id >> REQUEST_SHIFT)?.bytes();
+        let (checksum, value) = result.split_at_checked(CHECKSUM_BYTES)?;
+        Some([&checksum[..REPLY_CHECKSUM_BYTES], value].concat())
+    }
+
+    fn find_request(&self, request: u64) -> Option<&Outcome<SmallBytes>> {
+        let synthetic = self.by_node.range(FIRST_NODE..);
+        let mut live = synthetic.filter(|(_, session)| session.acknowledged <= request);
+        live.find_map(|(_, session)| session.results.find(request))
+    }
+
+    /// Whether there is a synthetic session.
+    pub(crate) fn has_ids(&self) -> bool {
+        let last = self.by_node.last_key_value();
+        last.is_some_and(|(&node, _)| is_synthetic(node))
+    }
+
+    /// Drops all synthetic sessions.
+    pub(crate) fn drop_ids(&mut self) {
+        while self.has_ids() {
+            self.by_node.pop_last();
+        }
+    }
+
     /// Looks up the id whose request number is `request`. `hash` is the key's hash, and `transfer`
     /// is the number of the shard's latest transfer.
     pub(crate) fn lookup_id(
@@ -63,9 +105,7 @@ impl Sessions {
         hash: u32,
         request: u64,
     ) -> IdempotencyLookup {
-        let synthetic = || self.by_node.range(FIRST_NODE..);
-        let mut live = synthetic().filter(|(_, session)| session.acknowledged <= request);
-        let known = live.find_map(|(_, session)| session.results.find(request));
+        let known = self.find_request(request);
         let first =
             FIRST_NODE | u64::from(group) << GROUP_SHIFT | (transfer % TRANSFERS) << TRANSFER_SHIFT;
         let session = (first..first + SESSION_SLOTS)

@@ -7,6 +7,7 @@ mod fragments;
 mod hook_event;
 mod hook_query;
 mod hook_queue;
+mod ids;
 mod intents;
 mod keys;
 mod listing;
@@ -25,7 +26,8 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
-use crate::entry::{Entry, EntryError, Origin, Section};
+use crate::entry::{Entry, EntryError, Origin, Section, SessionMark};
+use crate::ids::Ids;
 use crate::limits::PREFETCH_KEYS;
 use crate::sessions::{IdempotencyLookup, RequestStatus, Sessions};
 use crate::table::{DamageFlag, Lookup, Table};
@@ -74,6 +76,7 @@ pub struct Shard {
     /// Keys deleted from the range in transfer, with the versions of their deletions.
     pub(crate) tombstones: Table,
     pub(crate) sessions: Sessions,
+    pub(crate) ids: Ids,
     pub(crate) hooks: HookQueue,
     pub(crate) intents: Intents,
     /// The fragments received so far of an entry that is not complete yet.
@@ -105,6 +108,7 @@ impl Shard {
             table: Table::default(),
             tombstones: Table::default(),
             sessions: Sessions::default(),
+            ids: Ids::default(),
             hooks: HookQueue::default(),
             intents: Intents::default(),
             fragments: Vec::new(),
@@ -169,6 +173,10 @@ impl Shard {
                     applier.shard.hooks.mark_delivered(*index);
                     Effect::Accepted
                 }
+                Section::Ids(new) => {
+                    applier.store_ids(*new);
+                    Effect::Accepted
+                }
                 Section::Call(call) => {
                     let origin = entry.sessions[call.session as usize].origin(call.request);
                     Effect::Refused(vec![applier.shard.call(origin, call)])
@@ -191,6 +199,16 @@ impl Shard {
             };
             applied.effects.push(effect);
         }
+        self.complete(&entry, applied)
+    }
+
+    /// Does the housekeeping that follows an entry's sections.
+    fn complete(
+        &mut self,
+        entry: &Entry<'_>,
+        mut applied: ApplyResult,
+    ) -> Result<ApplyResult, EntryError> {
+        self.settle_ids();
         self.sessions.evict_clients(&entry.sessions, self.now_ms);
         applied.needs_fence = self.sessions.needs_fence();
         if self.damage.is_set() {
@@ -205,6 +223,9 @@ impl Shard {
         if let Some(Section::Stamps(ranges)) = entry.sections.first() {
             self.sessions.enable_fence();
             stamps = ranges;
+        }
+        if entry.sessions.iter().any(SessionMark::holds_ids) {
+            self.ids.renew_sessions();
         }
         self.sessions.apply_marks(&entry.sessions, self.now_ms);
         self.sessions
@@ -245,8 +266,8 @@ impl Shard {
         }
     }
 
-    /// Looks up an idempotency key. `request` is the number below 2^52 that the leader derived from
-    /// the key and the id. `group` is this shard's group.
+    /// Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number
+    /// below 2^52 that the leader derived from the key and the id. `group` is this shard's group.
     #[must_use]
     pub fn lookup_id(&self, group: u32, key: &[u8], request: u64) -> IdempotencyLookup {
         let transfer = match &self.status {

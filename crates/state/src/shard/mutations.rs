@@ -2,7 +2,9 @@
 
 use raft_kv_routing::KeyHash;
 
-use crate::entry::{CHAINED_BASE, Change, Command, Entry, Mutation, Origin, Section, Write};
+use crate::entry::{
+    CHAINED_BASE, Change, Command, Entry, Mutation, NewIds, Origin, Section, Write,
+};
 use crate::guards::{Guard, is_enabled};
 use crate::limits::PREFETCH_KEYS;
 use crate::small_bytes::SmallBytes;
@@ -41,6 +43,8 @@ pub(super) struct MutationApplier<'a> {
     hashes: [KeyHash; PREFETCH_KEYS],
     /// Whether the previous mutation was accepted.
     was_accepted: bool,
+    /// The hash of its key.
+    previous_hash: u32,
     /// For each session that the fence refuses, its position and an acceptable stamp.
     bad_stamps: Vec<(u32, u32)>,
     /// Whether the fence has refused a command. A bulk command is listed only with its first key, so
@@ -64,6 +68,7 @@ impl<'a> MutationApplier<'a> {
             order: RequestOrder { requests },
             hashes: [KeyHash::default(); PREFETCH_KEYS],
             was_accepted: false,
+            previous_hash: 0,
             bad_stamps,
             has_fenced: false,
             observe,
@@ -97,6 +102,7 @@ impl<'a> MutationApplier<'a> {
             self.order.reset();
         }
         let hash = self.hashes[at % PREFETCH_KEYS];
+        self.previous_hash = hash.hash;
         let now_ms = self.shard.now_ms;
         let present = self.shard.table.get(hash, mutation.key);
         let is_dependency_met = self.was_accepted || !mutation.depends_on_previous();
@@ -134,6 +140,12 @@ impl<'a> MutationApplier<'a> {
         Effect::Refused(answers)
     }
 
+    /// Applies a section of ids, which shares the fate of the previous mutation.
+    pub(super) fn store_ids(&mut self, new: NewIds<'_>) {
+        let accepted = self.was_accepted.then_some(self.previous_hash);
+        self.shard.store_ids(new, accepted);
+    }
+
     /// Applies the writes of a committed transaction, at log index `index`.
     pub(super) fn install(&mut self, index: u64, writes: &[Write<'_>]) {
         for (mutation, hook) in writes {
@@ -164,15 +176,21 @@ impl<'a> MutationApplier<'a> {
         }
     }
 
-    /// Whether all commands of the mutation, and of those chained to it, may take effect.
+    /// Whether all commands of the mutation, and of those chained to it, may take effect, and
+    /// their ids are new.
     fn commands_are_valid(&mut self, at: usize, mutation: &Mutation<'_>, hash: KeyHash) -> bool {
         let entry = self.entry;
         let following = entry.sections[at + 1..].iter();
+        let mut ids = None;
         let chained = following.map_while(|section| match section {
             Section::Mutation(mutation) if mutation.base == CHAINED_BASE => {
                 Some(&*mutation.commands)
             }
             Section::Hook { .. } => Some(&[][..]),
+            Section::Ids(new) => {
+                ids = Some(*new);
+                None
+            }
             _ => None,
         });
         let mut commands = mutation.commands.iter().chain(chained.flatten());
@@ -181,7 +199,7 @@ impl<'a> MutationApplier<'a> {
             self.refusal(command, hash, before).is_none()
         });
         self.order.reset();
-        commands_are_valid
+        commands_are_valid && !ids.is_some_and(|new| self.shard.knows_any(hash.hash, new))
     }
 
     #[inline(always)]

@@ -36,6 +36,7 @@ impl Shard {
                     }
                 }
                 Section::Hook { .. } | Section::HookDelivered { .. } | Section::Stamps(_) => {}
+                Section::Ids(_) => {}
                 _ => return false,
             }
         }

@@ -126,7 +126,12 @@ impl Status {
                 since,
                 certificate,
             } => {
-                put_varint(out, if certificate.fence.is_some() { 7 } else { 3 });
+                let tag = match &**certificate {
+                    Certificate { ids, .. } if !ids.is_empty() => 8,
+                    Certificate { fence: Some(_), .. } => 7,
+                    _ => 3,
+                };
+                put_varint(out, tag);
                 transfer.put(out);
                 put_varint(out, *since);
                 certificate.put(out);
@@ -154,12 +159,16 @@ impl Status {
                 transfer: Transfer::read(reader)?,
                 since: reader.varint()?,
             },
-            tag @ (3 | 7) => {
-                let transfer = Transfer::read(reader)?;
+            tag @ (3 | 7 | 8) => {
+                let (transfer, since) = (Transfer::read(reader)?, reader.varint()?);
+                let mut certificate = Certificate::read(reader, tag != 3)?;
+                if tag == 8 {
+                    certificate.read_ids(reader)?;
+                }
                 Self::HandedOff {
                     transfer,
-                    since: reader.varint()?,
-                    certificate: Arc::new(Certificate::read(reader, tag == 7)?),
+                    since,
+                    certificate: Arc::new(certificate),
                 }
             }
             4 => Self::Drained {

@@ -8,11 +8,19 @@ use raft_kv_routing::HashRange;
 use crate::encoding::{Malformed, Reader};
 use crate::entry::{Call, Certificate, Origin, Transfer};
 use crate::guards::{Guard, is_enabled};
+use crate::ids::{COPY_TAG, CopiedSegment};
 use crate::table::{Record, Table};
 use crate::tally::Tally;
 
 use super::parking::Parked;
 use super::{Answer, ApplyResult, Rejection, Reply, Shard, Status, TransferOutcome};
+
+/// An item of a copy batch.
+enum Copied {
+    /// A record, and whether it is a tombstone.
+    Key(Record, bool),
+    Ids(CopiedSegment),
+}
 
 impl Shard {
     pub(super) fn expect(&mut self, transfer: Transfer) -> Reply {
@@ -39,8 +47,11 @@ impl Shard {
         let Ok(keys) = self.decode_keys(keys, range) else {
             return Reply::Rejected(Rejection::Keys);
         };
-        for (record, is_removed) in keys {
-            self.buffer(record, is_removed);
+        for copied in keys {
+            match copied {
+                Copied::Key(record, is_removed) => self.buffer(record, is_removed),
+                Copied::Ids(segment) => self.ids.buffer(segment),
+            }
         }
         Reply::Installed {
             keys: self.table.tally(Some(range)).keys,
@@ -62,7 +73,8 @@ impl Shard {
             _ => return self.reject_for_status(),
         };
         let held = sum(&self.table, Some(transfer.range));
-        if held != certificate.tally && is_enabled(Guard::Certificate) {
+        let is_complete = held == certificate.tally && self.ids.has_received(&certificate.ids);
+        if !is_complete && is_enabled(Guard::Certificate) {
             let (held, handed_off) = (held.keys, certificate.tally.keys);
             return Reply::Rejected(Rejection::Differs { held, handed_off });
         }
@@ -78,6 +90,10 @@ impl Shard {
         if is_enabled(Guard::Results) {
             self.sessions.adopt(certificate);
         }
+        self.ids.adopt(&certificate.ids, self.changes.max(1));
+        if certificate.sessions.iter().any(|(it, _)| it.holds_ids()) {
+            self.ids.renew_sessions();
+        }
         self.release(applied);
         self.end(number, TransferOutcome::Completed)
     }
@@ -89,6 +105,7 @@ impl Shard {
         applied: &mut ApplyResult,
     ) -> Reply {
         self.drop_range(transfer.range);
+        self.ids.abort_receiving();
         self.status = match self.status {
             Status::Extending(_) => Status::Serving,
             _ => Status::Uninitialised,
@@ -178,16 +195,20 @@ impl Shard {
         to.put(record);
     }
 
-    fn decode_keys(&self, keys: &[u8], range: HashRange) -> Result<Vec<(Record, bool)>, Malformed> {
+    fn decode_keys(&self, keys: &[u8], range: HashRange) -> Result<Vec<Copied>, Malformed> {
         let mut reader = Reader::new(keys);
         let mut records = Vec::new();
         while !reader.is_empty() {
-            let is_removed = reader.varint()? == 1;
+            let tag = reader.varint()?;
+            if tag == COPY_TAG {
+                records.push(Copied::Ids(CopiedSegment::read(&mut reader, range)?));
+                continue;
+            }
             let record = Record::read(&mut reader, self.hasher)?;
             if !range.contains(record.hash.hash) {
                 return Err(Malformed("a key is outside the range"));
             }
-            records.push((record, is_removed));
+            records.push(Copied::Key(record, tag == 1));
         }
         Ok(records)
     }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use raft_kv_routing::HashRange;
+use raft_kv_routing::{HASH_SPACE, HashRange};
 
 use crate::encoding::put_varint;
 use crate::entry::{Certificate, Transfer};
@@ -27,9 +27,10 @@ const COPIED_KEY_BYTES: u64 = 128;
 pub struct CopyBatch {
     /// The payload for [`Step::Install`](crate::Step::Install).
     pub keys: Vec<u8>,
-    /// The number of keys, including tombstones.
+    /// The number of keys, including tombstones and segments of ids.
     pub count: u64,
-    /// The hash to resume from, or `None` at the end of the pass.
+    /// The position to resume from, or `None` at the end of the pass. It is a hash, or the number
+    /// of a segment of ids plus [`HASH_SPACE`].
     pub next: Option<u32>,
     /// The shard's change counter. The next pass requests the versions after the counter in this
     /// pass's first batch.
@@ -37,8 +38,9 @@ pub struct CopyBatch {
 }
 
 impl Shard {
-    /// Copies keys and tombstones of the transfer's range with a version above `after`, starting at
-    /// hash `from`. Returns `None` if this shard is not sending that transfer.
+    /// Copies the keys and tombstones of the transfer's range with a version above `after`, and
+    /// then its ids. Starts at [position](CopyBatch::next) `from`. Returns `None` if this shard is
+    /// not sending that transfer.
     ///
     /// A batch holds about `bytes`, or less if matches are sparse. Keys with the same hash are
     /// never split across batches.
@@ -89,6 +91,13 @@ impl Shard {
             copied.count += 1;
             latest = Some(hash);
         }
+        if copied.next.is_none() {
+            let position = (after, from.saturating_sub(HASH_SPACE));
+            let room = bytes.max(1).saturating_sub(copied.keys.len());
+            let (count, next) = self.ids.copy(range, position, room, &mut copied.keys);
+            copied.count += count;
+            copied.next = next.map(|number| HASH_SPACE + number);
+        }
         self.damage.check(Some(copied))
     }
 
@@ -123,6 +132,8 @@ impl Shard {
         {
             return Reply::Rejected(Rejection::Range);
         }
+        // Every catch-up pass copies the last segment, so it should start empty.
+        self.ids.seal();
         self.status = Status::Copying {
             transfer,
             since: self.changes,
@@ -155,6 +166,7 @@ impl Shard {
             results: self.sessions.within(transfer.range),
             hooks: self.hooks.take(transfer.range, self.hasher),
             fence: self.sessions.fence(),
+            ids: self.ids.hand_off(),
         });
         self.range = self
             .range
@@ -174,6 +186,7 @@ impl Shard {
             _ => return self.reject_for_status(),
         };
         self.drop_range(transfer.range);
+        self.ids.truncate(transfer.range.start());
         self.status = match self.range {
             Some(_) => Status::Serving,
             None => Status::Drained { to: transfer.peer },

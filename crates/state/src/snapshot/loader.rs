@@ -6,6 +6,7 @@ use raft_kv_routing::{HASH_SPACE, HashRange, KeyHash};
 
 use crate::encoding::{Malformed, Reader, TRUNCATED};
 use crate::entry::read_range;
+use crate::ids::Ids;
 use crate::limits::NUMBER_MAX;
 use crate::sessions::{RetainedResult, Sessions};
 use crate::shard::{Intents, Parked, Shard, Status, TransferOutcome};
@@ -43,6 +44,8 @@ pub struct SnapshotLoader {
     keyspace: String,
     /// The state from the lower layers, held until this layer's header is read.
     base: Option<Shard>,
+    /// The idempotency keys of the lower layers, from then on.
+    base_ids: Ids,
     lower_layer_weight: u64,
     /// For an incremental snapshot, its base's change counter and the expected tally of all keys.
     layer: Option<(u64, Tally)>,
@@ -203,7 +206,10 @@ impl SnapshotLoader {
         };
         let table = match (self.layer, self.base.take()) {
             (None, None) => Table::default(),
-            (Some((since, _)), Some(base)) if since == base.changes => base.table,
+            (Some((since, _)), Some(base)) if since == base.changes => {
+                self.base_ids = base.ids;
+                base.table
+            }
             _ => return Err(Malformed("a layer does not match its base").into()),
         };
         let shard = read_header(&self.keyspace, reader)?;
@@ -231,11 +237,10 @@ impl SnapshotLoader {
         };
         match kind {
             frame::RESULT => {
-                let node = reader.varint()?;
-                shard
-                    .sessions
-                    .restore(node, RetainedResult::read(&mut reader)?)?;
+                let (node, result) = (reader.varint()?, RetainedResult::read(&mut reader)?);
+                shard.sessions.restore(node, result)?;
             }
+            frame::IDS => shard.ids.read_item(&mut reader, &self.base_ids)?,
             frame::PARKED => shard.parking.add(Parked::read(&mut reader)?),
             frame::FRAGMENT => shard.fragments.push(reader.rest().into()),
             frame::INTENTS => shard.intents = Intents::read(&mut reader)?,

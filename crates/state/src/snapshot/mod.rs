@@ -64,6 +64,8 @@ mod frame {
     pub(super) const FRAGMENT: u64 = 12;
     /// Only while a transaction is unfinished.
     pub(super) const INTENTS: u64 = 13;
+    /// Only once the shard has stored idempotency keys outside its sessions.
+    pub(super) const IDS: u64 = 14;
     /// Only with an ordered index: its progress, a block of its keys, and in an index their places.
     pub(super) const ORDERED: u64 = 20;
     pub(super) const ORDERED_KEYS: u64 = 21;
@@ -79,6 +81,8 @@ enum Cursor {
     Header,
     /// The next result at or after this node and request number.
     Result(u64, u64),
+    /// The item of the idempotency keys at this position.
+    Ids(usize),
     /// The parked command at this position.
     Parked(usize),
     /// The buffered fragment at this position.
@@ -207,7 +211,7 @@ impl Snapshot {
     }
 
     /// Serialises the whole state to compute a checksum for comparing replicas. Omits the gap
-    /// images of hook events, which earlier releases do not store.
+    /// images of hook events, which snapshots from before 0.3.0 may lack.
     pub fn state_checksum(mut self) -> Result<u64, Unreadable> {
         self.is_checksum_only = true;
         while self.next_piece()?.is_some() {}
@@ -288,14 +292,7 @@ impl Snapshot {
     /// Writes the next frame's content and returns its kind, or advances to the next phase and
     /// returns `None`. The caller writes the table's keys.
     fn write_next(&mut self) -> Option<u64> {
-        let Shard {
-            sessions,
-            parking,
-            hooks,
-            tombstones,
-            ..
-        } = &self.shard;
-        let content = &mut self.content;
+        let (shard, content) = (&self.shard, &mut self.content);
         match &mut self.next {
             Cursor::Header => {
                 self.write_header();
@@ -303,16 +300,23 @@ impl Snapshot {
                 return Some(frame::HEADER);
             }
             Cursor::Result(node, request) => {
-                if let Some((at, result)) = sessions.result_from(*node, *request) {
+                if let Some((at, result)) = shard.sessions.result_from(*node, *request) {
                     put_varint(content, at);
                     result.put(content);
                     (*node, *request) = (at, result.request + 1);
                     return Some(frame::RESULT);
                 }
+                self.next = Cursor::Ids(0);
+            }
+            Cursor::Ids(at) => {
+                if self.shard.ids.put_item(*at, self.since, content) {
+                    *at += 1;
+                    return Some(frame::IDS);
+                }
                 self.next = Cursor::Parked(0);
             }
             Cursor::Parked(at) => {
-                if let Some(command) = parking.commands().get(*at) {
+                if let Some(command) = shard.parking.commands().get(*at) {
                     command.put(content);
                     *at += 1;
                     return Some(frame::PARKED);
@@ -332,31 +336,37 @@ impl Snapshot {
                 }
             }
             Cursor::Hook(cursor) => {
-                if hooks.put_next_item(cursor, !self.is_checksum_only, content) {
+                let has_gaps = !self.is_checksum_only;
+                if shard.hooks.put_next_item(cursor, has_gaps, content) {
                     return Some(frame::HOOK);
                 }
                 self.next = match self.keys.take() {
                     Some(keys) => Cursor::Record(keys),
-                    None => Cursor::Tombstone(tombstones.scan(ALL)),
+                    None => Cursor::Tombstone(shard.tombstones.scan(ALL)),
                 };
             }
             Cursor::Record(_) if self.shard.table.ordered.is_some() => return self.begin_ordered(),
             Cursor::Record(_) | Cursor::Ordered(_) => {
-                self.next = Cursor::Tombstone(tombstones.scan(ALL));
+                self.next = Cursor::Tombstone(shard.tombstones.scan(ALL));
             }
             Cursor::Tombstone(scan) => {
-                if let Some(record) = scan.next() {
-                    record.put(content);
-                    self.records += 1;
-                    return Some(frame::TOMBSTONE);
-                }
-                put_varint(content, self.records);
-                self.next = Cursor::Done;
-                return Some(frame::END);
+                let next = scan.next();
+                return Some(self.write_tombstone_or_end(next));
             }
             Cursor::Done => {}
         }
         None
+    }
+
+    fn write_tombstone_or_end(&mut self, tombstone: Option<Record>) -> u64 {
+        let Some(record) = tombstone else {
+            put_varint(&mut self.content, self.records);
+            self.next = Cursor::Done;
+            return frame::END;
+        };
+        record.put(&mut self.content);
+        self.records += 1;
+        frame::TOMBSTONE
     }
 
     fn begin_ordered(&mut self) -> Option<u64> {
@@ -414,7 +424,10 @@ fn index(shard: &Shard, since: Option<u64>, blocks: &BlockIndex) -> Vec<u8> {
         index.append(frame::ORDERED_BLOCKS);
     }
     while index.write_frame() {}
-    seal(0, &index.stream[CHECKSUM_BYTES..])
+    // Sealed in place, because idempotency keys can make it large.
+    let (head, content) = index.stream.split_at_mut(CHECKSUM_BYTES);
+    head.copy_from_slice(&checksum(0, content).to_le_bytes());
+    index.stream
 }
 
 /// A piece's checksum, seeded with that of the previous piece.
@@ -423,6 +436,7 @@ fn checksum(before: u64, content: &[u8]) -> u64 {
 }
 
 /// Prefixes a piece's content with its checksum.
+#[cfg(test)]
 pub(crate) fn seal(before: u64, content: &[u8]) -> Vec<u8> {
     [&checksum(before, content).to_le_bytes(), content].concat()
 }

@@ -152,6 +152,7 @@ fn certificate() -> impl Strategy<Value = Arc<Certificate>> {
             Arc::new(Certificate {
                 hooks: vec![1, 2],
                 fence: None,
+                ids: Vec::new(),
                 tally,
                 changes,
                 index,

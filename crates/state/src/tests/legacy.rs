@@ -70,6 +70,7 @@ fn certificates_are_decoded_with_their_retained_requests() {
         changes: 300,
         index: 9,
         fence: None,
+        ids: Vec::new(),
         sessions: vec![(mark(1 << 40, 3, 4), 5), (mark(6, 1, 0), 0)],
         results: vec![
             kept(10, 134_217_727, Some(Outcome::Value(&[5]))),

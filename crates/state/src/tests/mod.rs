@@ -10,6 +10,7 @@ mod fragments;
 mod histories;
 mod hooks;
 mod idempotency;
+mod ids;
 mod incremental_snapshots;
 mod large_shards;
 mod legacy;

@@ -100,6 +100,7 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     notifyOfEntry: () => undefined,
     hasOthers: () => false,
     isListening: false,
+    ids: { bytesMax: 0, features: undefined as never },
     sendResults: () => Promise.reject(),
   };
   const shard = new NativeShard({

@@ -20,6 +20,7 @@ import { hookImageBytes, hookImageOf } from "../hooks/images.ts";
 import { type Call, lentArgument, readArgument } from "../intake/calls.ts";
 import type { IdempotencyKey } from "../intake/idempotency.ts";
 import { BatchIndex } from "./ordering.ts";
+import type { ShardIds } from "./shard-ids.ts";
 
 /** Time spent rolling back failed commands after which later ones wait for the next batch. */
 const REVERT_MS_MAX = 5;
@@ -41,7 +42,7 @@ export interface ExecutorContext {
   committed(key: CachedKey): Committed;
   /** The refusal for new commands if the hook backlog is full. */
   backlogRefusal(): Refusal | null;
-  /** The stored result for an idempotency key, or `RUN_AGAIN`. */
+  /** The stored result or the refusal for an idempotency key, or `RUN_AGAIN`. */
   storedResult(key: CachedKey, id: IdempotencyKey): Result | typeof RUN_AGAIN;
 }
 
@@ -83,7 +84,7 @@ export class Executor {
     const hasHookEvents = observes(observer, key);
     key.isObserved = hasHookEvents;
     const before = hasHookEvents ? this.beforeImage(key) : null;
-    if (call.id !== null && this.isRepeated(key, call, call.id)) return;
+    if (call.id !== null && this.isAnsweredById(key, call, call.id)) return;
     if (call.sender.withdrawn?.has(call.request) && !call.hasNoCaller) {
       addUnrun(key, call, WITHDRAWN);
       return;
@@ -152,8 +153,8 @@ export class Executor {
     return !this.runner.copies && !isPrimitive(value) && bytes <= LIGHT_VALUE_BYTES_MAX;
   }
 
-  /** Gives an already applied command its stored result. Returns whether there was one. */
-  private isRepeated(key: CachedKey, call: Call, id: IdempotencyKey): boolean {
+  /** Answers a command whose id is known or finds no room. Returns whether it did. */
+  private isAnsweredById(key: CachedKey, call: Call, id: IdempotencyKey): boolean {
     key.hasIds = true;
     const known = this.context.storedResult(key, id);
     if (known === RUN_AGAIN) return false;
@@ -261,6 +262,7 @@ export function writeBatch(
   key: CachedKey,
   copies: boolean,
   bytesMax: number,
+  ids: Pick<ShardIds, "write">,
 ): void {
   const start = writer.length;
   try {
@@ -272,7 +274,7 @@ export function writeBatch(
       writeAlarmed(writer, key, key.alarmsAfter);
     else if (key.change !== "set" || isPrimitive(key.value)) writeSimple(writer, key);
     else if (copies || !writeUncopied(writer, key)) writeObject(writer, key);
-    if (key.hasIds) writeIds(writer, key);
+    if (key.hasIds) ids.write(writer, key);
     const bytes = writer.length - start;
     if (bytes > bytesMax) {
       throw new RangeError(`the value and results take ${bytes} bytes; the limit is ${bytesMax}`);
@@ -427,18 +429,6 @@ function writeWithHookEvents(writer: EntryWriter, key: CachedKey): void {
     key.invalidate();
     key.hookView = hookView;
   }
-}
-
-/** Stores the results for idempotency keys in a chained mutation, atomically with the batch. */
-function writeIds(writer: EntryWriter, key: CachedKey): void {
-  const kept = key.batch.flatMap(({ id, result }) => id?.outcome(result) ?? []);
-  if (kept.length === 0) return;
-  // A session's request numbers must ascend within a mutation.
-  kept.sort((a, b) => a.request - b.request);
-  const { identity, value, endsAfter } = key;
-  const unchanged = { identity, version: CHAINED_BASE, load: 0, value, size: 0, endsAfter };
-  writer.addMutation(unchanged, "keep", kept);
-  key.sections++;
 }
 
 /** Refuses a single command. A larger batch reruns in halves to find the offending command. */

@@ -28,7 +28,6 @@ import { changesIn, notifyCommand, notifyExpiry } from "../hooks/images.ts";
 import { DeliveryMark, deliverPending } from "../hooks/pending-events.ts";
 import { HookRetryQueue } from "../hooks/retry-queue.ts";
 import type { Call } from "../intake/calls.ts";
-import { evictIds } from "../intake/idempotency.ts";
 import { acknowledgeBelow, type Sender, sessionIn } from "../intake/senders.ts";
 import { BulkTally } from "./bulk-tally.ts";
 import { DeferredKeys } from "./deferred-keys.ts";
@@ -42,6 +41,7 @@ import {
   type ControlSection,
   InFlightEntries,
 } from "./proposals.ts";
+import { type IdSettings, ShardIds, type ShardIdsContext } from "./shard-ids.ts";
 
 /** Changed keys at which an entry is always proposed, because its own cost no longer matters. */
 const ENTRY_MUTATIONS_MAX = 512;
@@ -58,9 +58,11 @@ const HELD_BYTES_MIN: number = 32 * 1024 * 1024;
 export interface KeyQueuesContext
   extends Omit<ExecutorContext, "refresh" | "committed" | "storedResult" | "backlogRefusal"> {
   readonly engine: AsyncLoaderContext["engine"] &
-    Pick<NativeEngine, "findRecord" | "lookupId" | "propose" | "pendingHookEvents">;
+    ShardIdsContext["engine"] &
+    Pick<NativeEngine, "findRecord" | "propose" | "pendingHookEvents">;
   readonly group: number;
   readonly pacer: ProposalPacer;
+  readonly ids: IdSettings;
   readonly heap: AdmissionContext["heap"];
   /** This node's id. */
   readonly node: number;
@@ -121,6 +123,7 @@ export class KeyQueues {
   private readonly admission: Admission;
   readonly deferred: DeferredKeys;
   readonly values: ValueLoader;
+  readonly ids: ShardIds;
   /** Keys whose batches have not been proposed yet. */
   private open: CachedKey[] = [];
   private sections: ControlSection[] = [];
@@ -168,6 +171,9 @@ export class KeyQueues {
         resumed();
       });
     this.deferred = new DeferredKeys({ expectsCommit, take, resume, madeProgress, resumeKey });
+    const send = (write: ControlSection["write"]) =>
+      this.batch({ call: null, write, onResult: () => undefined });
+    this.ids = new ShardIds({ engine, group, settings: context.ids, resume, resumeKey, send });
     const refresh = (key: CachedKey) => this.values.refresh(key);
     this.hookQueue = new HookRetryQueue({
       engine,
@@ -181,7 +187,7 @@ export class KeyQueues {
       ...context,
       committed: (key) => this.values.read(key),
       backlogRefusal: () => this.hookQueue.refusal,
-      storedResult: (key, id) => id.find(context, key.encoded, this.sessions.senders),
+      storedResult: (key, id) => this.ids.find(key.encoded, id, this.sessions.senders),
     });
     this.alarms = { executor: this.executor, refresh, alarmFailed: context.alarmFailed };
   }
@@ -205,6 +211,7 @@ export class KeyQueues {
     if (this.sections.length > 0 || this.sessions.isFull) this.flush();
     const hasBatch = key.isReady && key.first !== null;
     if (hasBatch && (isLate(key, call) || this.executor.hasHookChanged(key))) this.seal(key);
+    if (call.id !== null && key.isReady) this.ids.awaitLevel(key);
     if (key.isReady) this.prepare(key);
     if (key.isReady) this.run(key, call);
     else this.wait(key, call);
@@ -344,7 +351,8 @@ export class KeyQueues {
   /** Whether nothing is queued or in flight. */
   get isIdle(): boolean {
     const isWritten = this.unproposed + this.sections.length + this.inFlight.size === 0;
-    return isWritten && this.loader.isIdle && this.admission.isIdle && this.deferred.isIdle;
+    const isLoaded = this.loader.isIdle && this.ids.waiting.length === 0;
+    return isWritten && isLoaded && this.admission.isIdle && this.deferred.isIdle;
   }
 
   private get unproposed(): number {
@@ -356,7 +364,7 @@ export class KeyQueues {
     const written = this.inFlight.parts.filter((part) => part instanceof CachedKey);
     const { open, loader, admission, deferred, held } = this;
     const waiting = [...loader.loading, ...admission.waiting, ...deferred.waiting, ...held];
-    return [...open, ...written, ...waiting];
+    return [...open, ...written, ...waiting, ...this.ids.waiting];
   }
 
   /** Calls back once the latest entry is applied. Returns `false` if it already is. */
@@ -419,11 +427,6 @@ export class KeyQueues {
   /** Queues a section that is not urgent and has no command. */
   batch(part: ControlSection): void {
     this.batched.push(part);
-  }
-
-  /** Evicts excess idempotency keys with the next entry. */
-  evictIds(): void {
-    evictIds(this.context, this.sessions.senders);
   }
 
   /** Acknowledges a sender's results with the next entry. */
@@ -526,6 +529,7 @@ export class KeyQueues {
     this.loader.clear();
     this.admission.clear();
     this.deferred.clear();
+    this.ids.waiting = [];
     for (const { round, parts } of this.inFlight.clear())
       this.context.pacer.completed(round, parts.length);
     this.timedMutations = 0;
@@ -622,7 +626,7 @@ export class KeyQueues {
       const part = parts[end++] as CachedKey | ControlSection;
       if (part instanceof CachedKey) {
         const before = writer.length;
-        writeBatch(writer, part, this.context.runner.copies, mutationBytesMax);
+        writeBatch(writer, part, this.context.runner.copies, mutationBytesMax, this.ids);
         const bytes = (part.chunkedBytes ?? writer.length - before) + part.extraBytes;
         if (part.change === "set") this.context.setWeight(part, bytes);
       } else {

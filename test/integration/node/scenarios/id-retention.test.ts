@@ -1,0 +1,160 @@
+/** A shard keeps an idempotency key for ten minutes, and refuses new ones rather than forget it. */
+import { expect, it, onTestFinished, vi } from "vitest";
+import type { NodeOptions, RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
+import { ID_SEGMENTS_LEVEL, ID_TICK_MS } from "../../../../ts/shard/leader/write/shard-ids.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
+import { coreOf } from "../support/internals.ts";
+import { metricOf } from "../support/metrics.ts";
+import { openNode, scratchDirectory } from "../support/nodes.ts";
+
+const POLICY = { maxShards: 4, minShards: 1 };
+const KEYS = 50;
+const LARGE = 8_000;
+const SMALL_MEMORY: NodeOptions = { memory: "16 MiB" };
+
+/** Counts its commands. The result is the count, padded to the argument's length. */
+const counter: ValuePerKey<number, string, number, string, null, number> = {
+  command: (count = 0, _size, _key, length) => [`${count + 1}`.padEnd(length), 1, count + 1, 1],
+  query: (count) => [count, 1],
+};
+
+function countersOf({ kv }: Pick<RaftKVNode, "kv">) {
+  return kv.openKeyspace("counters", counter, null, POLICY);
+}
+
+type Counters = Awaited<ReturnType<typeof countersOf>>;
+
+async function send(counters: Counters, id: number, length: number): Promise<number> {
+  const options = { id: `${id}`, timeout: 60_000 };
+  return Number(await counters.command(`key-${id % KEYS}`, length, options));
+}
+
+/** Sends the ids from `from` up to `to` at once. Resolves to their results or errors. */
+function sendAll(counters: Counters, from: number, to: number, length = LARGE) {
+  const one = (id: number) => send(counters, id, length).catch((error: RaftKVError) => error);
+  return Promise.all(Array.from({ length: to - from }, (_, at) => one(from + at)));
+}
+
+/** The results of the ids below `count`, if each was applied once and in order. */
+function firstResults(count: number): number[] {
+  return Array.from({ length: count }, (_, id) => Math.floor(id / KEYS) + 1);
+}
+
+async function gauge({ fleet }: RaftKVNode, name: string): Promise<number> {
+  return metricOf(await fleet.metrics(), name);
+}
+
+/** Sends large results until the shard refuses one. Returns the number of ids that it took. */
+async function fill(counters: Counters): Promise<number> {
+  for (let from = 0; from < 5_000; from += KEYS) {
+    const results = await sendAll(counters, from, from + KEYS);
+    if (results.some((result) => typeof result !== "number")) return from;
+  }
+  throw new Error("the shard took 40 MB of results");
+}
+
+it("a full shard refuses new ids and answers repeats, also after a restart", async () => {
+  const options = { ...SMALL_MEMORY, dataDir: scratchDirectory() };
+  const first = await openNode(options);
+  const taken = await fill(await countersOf(first));
+  expect(taken * LARGE).toBeGreaterThan(15 * 2 ** 20);
+  expect(taken * LARGE).toBeLessThan(18 * 2 ** 20);
+  expect(await gauge(first, "idempotency_capacity_used_max")).toBeGreaterThan(0.99);
+  await first.close();
+
+  const counters = await countersOf(await openNode(options));
+  const count = await counters.query("key-0", null);
+  await expect(send(counters, 1e6, 1)).rejects.toMatchObject({
+    code: "OVERLOADED",
+    budget: "idempotency_keys",
+    outcome: "not applied",
+    message: expect.stringMatching(/16 MiB. Retry later with the same id/),
+  });
+  expect(await sendAll(counters, 0, taken)).toEqual(firstResults(taken));
+  expect(Number(await counters.command("key-0", 1))).toBe((count as number) + 1);
+});
+
+it("a split of a full shard makes room, and a merge of two full ones loses no id", async () => {
+  const node = await openNode(SMALL_MEMORY);
+  const counters = await countersOf(node);
+  const taken = await fill(counters);
+  await node.fleet.admin.split("counters_0");
+  // Enough for the two shards to hold more than one may store by itself.
+  const more: [number, unknown][] = [];
+  for (let id = 10_000; more.length < taken / 2; id++) {
+    const result = await send(counters, id, LARGE).catch(() => null);
+    if (result !== null) more.push([id, result]);
+    expect(id).toBeLessThan(20_000);
+  }
+  await node.fleet.admin.merge((await counters.shards())[1]?.name as string);
+  expect(await sendAll(counters, 0, taken)).toEqual(firstResults(taken));
+  for (const [id, result] of more) expect(await send(counters, id, LARGE)).toBe(result);
+});
+
+it("ids expire after ten minutes, which frees their memory and their room", async () => {
+  vi.useFakeTimers({
+    toFake: ["setTimeout", "clearTimeout", "performance"],
+    shouldAdvanceTime: true,
+    advanceTimeDelta: 1,
+  });
+  onTestFinished(() => void vi.useRealTimers());
+  const node = await openNode(SMALL_MEMORY);
+  const counters = await countersOf(node);
+  const taken = await fill(counters);
+  const filledAt = performance.now();
+  const waitUntil = async (minutes: number) => {
+    while (performance.now() - filledAt < minutes * 60_000) {
+      vi.advanceTimersByTime(ID_TICK_MS);
+      await counters.command("other", 1);
+    }
+  };
+  await waitUntil(9.8);
+  expect(await send(counters, taken - 1, LARGE)).toBe(taken / KEYS);
+  await expect(send(counters, 1e6, 1)).rejects.toMatchObject({ code: "OVERLOADED" });
+  await waitUntil(11);
+  expect(await gauge(node, "idempotency_key_bytes")).toBe(0);
+  expect(await send(counters, 1e6, 1)).toBeGreaterThan(taken / KEYS);
+});
+
+it("ids outlast a jump of the clock and a failover", async () => {
+  await using cluster = await createTestCluster({ start: countersOf });
+  const nodeAt = (at: number) => cluster.nodes[at] as TestNode;
+  // More than the 4 MiB that 0.4.0 kept.
+  const count = 700;
+  expect(await sendAll(await countersOf(nodeAt(0)), 0, count)).toEqual(firstResults(count));
+  await cluster.advanceTime(24 * 3_600_000);
+  await send(await countersOf(nodeAt(0)), count, 1);
+  const leader = await nodeAt(0).fleet.whereisLeader("counters_0");
+  const survivor = cluster.nodes.find(({ name }) => name !== leader) as TestNode;
+  await cluster.kill(cluster.nodes.find(({ name }) => name === leader) as TestNode);
+  const counters = await countersOf(survivor);
+  await send(counters, count + 1, 1);
+  expect(await sendAll(counters, 0, count)).toEqual(firstResults(count));
+});
+
+it("ids from before the last member's upgrade are honoured after it", async () => {
+  const node = await openNode();
+  const counters = await countersOf(node);
+  const { features } = coreOf(node);
+  const isSupported = vi.spyOn(features, "isSupported").mockReturnValue(false);
+  const stored = () => gauge(node, "idempotency_keys");
+  expect(await sendAll(counters, 0, 400)).toEqual(firstResults(400));
+  expect([features.isEnabled(ID_SEGMENTS_LEVEL), await stored()]).toEqual([false, 0]);
+  isSupported.mockRestore();
+  expect(await sendAll(counters, 0, 1_200)).toEqual(firstResults(1_200));
+  expect([features.isEnabled(ID_SEGMENTS_LEVEL), await stored()]).toEqual([true, 800]);
+  await node.fleet.admin.split("counters_0");
+  expect(await sendAll(counters, 0, 1_200)).toEqual(firstResults(1_200));
+  await expect(send(counters, 0, 1)).rejects.toMatchObject({ code: "INVALID_ID" });
+});
+
+it("no id is forgotten while the feature level cannot be enabled", async () => {
+  const node = await openNode();
+  const counters = await countersOf(node);
+  const require = vi.spyOn(coreOf(node).features, "require").mockRejectedValue(new Error("down"));
+  const taken = await fill(counters);
+  expect(taken).toBeGreaterThan(400);
+  expect(await sendAll(counters, 0, taken)).toEqual(firstResults(taken));
+  require.mockRestore();
+  await vi.waitFor(() => send(counters, 1e6, 1), 30_000);
+});

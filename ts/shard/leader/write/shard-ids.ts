@@ -1,0 +1,266 @@
+/** The leader's part in storing idempotency keys. The counterpart is `crates/state/src/ids/`. */
+import type { NativeEngine, NativeShardInfo } from "../../../replica/addon/engine-types.ts";
+import type { Result } from "../../../replica/machine/machine.ts";
+import {
+  CHAINED_BASE,
+  type EntryWriter,
+  type NewId,
+  type Outcome,
+  RUN_AGAIN,
+} from "../../format/entry.ts";
+import { idsFull } from "../../protocol/refusals.ts";
+import type { CachedKey } from "../cache/cached-key.ts";
+import type { IdempotencyKey } from "../intake/idempotency.ts";
+import { type Sender, sessionIn } from "../intake/senders.ts";
+
+/** The feature level from which shards store ids in segments and keep them for ten minutes. */
+export const ID_SEGMENTS_LEVEL = 4;
+
+/** Memory for the ids that a shard has stored itself, unless the node's whole budget is less. */
+export const SHARD_ID_BYTES_MAX: number = 256 * 1024 * 1024;
+/** Bytes of new ids after which the shard's usage is read again. */
+const USAGE_CHECK_BYTES = 256 * 1024;
+
+/** The interval at which a shard with ids logs its ID clock. */
+export const ID_TICK_MS = 10_000;
+/** The largest step of the ID clock, which bounds the harm of a deposed leader's late entry. */
+const CLOCK_STEP_MS_MAX = 2 * ID_TICK_MS;
+/** How long the first commands with ids wait for the feature level. */
+const LEVEL_WAIT_MS_MAX = 2_000;
+
+const NO_KEY = new Uint8Array(0);
+/** The sizes of the header of a `lookupId` reply and of each session to evict. */
+const HEAD_BYTES = 24;
+const SESSION_BYTES = 16;
+/** An acknowledgement that covers all requests, and so evicts a whole session. */
+const ALL: number = 2 ** 53 - 1;
+
+/** What the node decides about idempotency keys. */
+export interface IdSettings {
+  /** A shard's capacity. */
+  readonly bytesMax: number;
+  readonly features: {
+    isSupported(level: number): boolean;
+    isEnabled(level: number): boolean;
+    require(level: number): Promise<void>;
+  };
+}
+
+/** The dependencies of `ShardIds`. */
+export interface ShardIdsContext {
+  readonly engine: Pick<NativeEngine, "findId" | "lookupId" | "shardInfo" | "isEnding">;
+  readonly group: number;
+  readonly settings: IdSettings;
+  /** Runs work outside an engine event. Never throws. */
+  resume(work: () => void): void;
+  /** Runs the commands queued on a key. */
+  resumeKey(key: CachedKey): void;
+  /** Adds a section to the next entry. */
+  send(write: (writer: EntryWriter) => void): void;
+}
+
+/**
+ * The bytes that count towards a shard's capacity. Ids from other shards count half, so that two
+ * busy shards can merge without refusing new ones.
+ */
+export function chargedIdBytes({ idBytes, receivedIdBytes }: NativeShardInfo): number {
+  return Math.max(idBytes - receivedIdBytes, idBytes / 2);
+}
+
+/**
+ * Looks up a shard's idempotency keys, admits new ones while there is room, and ages them.
+ *
+ * Ids expire by the shard's *ID clock*. A leader continues it from the replicated reading with its
+ * monotonic clock, so it never runs faster than real time, whatever the wall clocks do.
+ *
+ * While a member runs 0.4.0, ids go into sessions, where the oldest are evicted above a size limit.
+ */
+export class ShardIds {
+  private readonly context: ShardIdsContext;
+  /** The keys whose commands wait for the feature level. */
+  waiting: CachedKey[] = [];
+  private hasLevel = false;
+  private isEnabling = false;
+  /** Whether the wait for the level is over. Later attempts to enable it hold up nothing. */
+  private hasWaited = false;
+  /** Bytes that may be admitted before the usage is read again. */
+  private room = 0;
+  private clock = 1;
+  /** When the clock was last read, by `performance.now()`. */
+  private readAt = 0;
+  private timer: NodeJS.Timeout | undefined;
+  private isStarted = false;
+
+  constructor(context: ShardIdsContext) {
+    this.context = context;
+  }
+
+  /** Continues the ID clock when this node becomes leader. */
+  start(): void {
+    const info = this.context.engine.shardInfo(this.context.group);
+    this.hasLevel ||= (info?.idClock ?? 0) > 0;
+    this.clock = info?.idClock || 1;
+    this.readAt = performance.now();
+    this.room = 0;
+    this.isStarted = true;
+    if (info?.hasIds) this.scheduleTick();
+  }
+
+  stop(): void {
+    clearTimeout(this.timer);
+    this.timer = undefined;
+    this.isStarted = false;
+  }
+
+  private get usesSegments(): boolean {
+    this.hasLevel ||= this.context.settings.features.isEnabled(ID_SEGMENTS_LEVEL);
+    return this.hasLevel;
+  }
+
+  /** Enables the feature level on first use. Meanwhile, makes a key with a new command wait. */
+  awaitLevel(key: CachedKey): void {
+    if (this.usesSegments || !this.context.settings.features.isSupported(ID_SEGMENTS_LEVEL)) return;
+    if (!this.isEnabling) this.enableLevel();
+    if (this.hasWaited) return;
+    if (key.state === "idle") {
+      key.state = "throttled";
+      this.waiting.push(key);
+    } else key.seal();
+  }
+
+  private enableLevel(): void {
+    const { engine, settings, resume, resumeKey } = this.context;
+    const stopWaiting = () => {
+      this.hasWaited = true;
+      if (this.waiting.length === 0 || engine.isEnding) return;
+      resume(() => {
+        for (const key of this.waiting.splice(0)) resumeKey(key);
+      });
+    };
+    const timer = setTimeout(stopWaiting, LEVEL_WAIT_MS_MAX).unref();
+    const ended = () => {
+      this.isEnabling = false;
+      clearTimeout(timer);
+      stopWaiting();
+    };
+    this.isEnabling = true;
+    settings.features.require(ID_SEGMENTS_LEVEL).then(ended, ended);
+  }
+
+  /**
+   * Returns the stored result, a refusal if the id is new and there is no room, or `RUN_AGAIN` if
+   * the command must run. `senders` is the next entry's session list.
+   */
+  find(key: Uint8Array, id: IdempotencyKey, senders: Sender[]): Result | typeof RUN_AGAIN {
+    const { engine, group, settings } = this.context;
+    id.target = null;
+    const reply = engine.findId(group, key, id.name);
+    if (reply !== null) return id.resultIn(reply);
+    if (!this.usesSegments) id.target = this.chooseSession(key, id.request, senders);
+    else if (this.hasRoom()) id.target = "segments";
+    return id.isNew ? RUN_AGAIN : idsFull(settings.bytesMax);
+  }
+
+  private hasRoom(): boolean {
+    if (this.room > 0) return true;
+    const { engine, group, settings } = this.context;
+    const info = engine.shardInfo(group);
+    const free = settings.bytesMax - (info === null ? 0 : chargedIdBytes(info));
+    this.room = Math.min(free, USAGE_CHECK_BYTES);
+    this.scheduleTick();
+    return this.room > 0;
+  }
+
+  /** The session that stores an id as 0.4.0 does. Older ids make room only while it is a member. */
+  private chooseSession(key: Uint8Array, request: number, senders: Sender[]): Sender | null {
+    const { engine, group, settings } = this.context;
+    const info = engine.lookupId(group, key, request);
+    if (info === null) return null;
+    if (evictionsIn(info) > 0 && settings.features.isSupported(ID_SEGMENTS_LEVEL)) return null;
+    evict(info, senders);
+    this.scheduleTick();
+    return sessionIn(senders, info.readDoubleLE(0), info.readDoubleLE(8));
+  }
+
+  /** Adds the ids of a key's batch after its mutations, with which they are accepted or refused. */
+  write(writer: EntryWriter, key: CachedKey): void {
+    const inSegments: NewId[] = [];
+    const inSessions: Outcome[] = [];
+    for (const { id, result } of key.batch) {
+      const record = id?.record(result) ?? null;
+      if (record === null) continue;
+      if ("name" in record) inSegments.push(record);
+      else inSessions.push(record);
+    }
+    if (inSessions.length > 0) writeInSessions(writer, key, inSessions);
+    if (inSegments.length === 0) return;
+    const start = writer.length;
+    writer.addIds(this.readClock(), inSegments);
+    key.sections++;
+    this.room -= writer.length - start;
+    this.scheduleTick();
+  }
+
+  /** Prepares to send a range. Ids in sessions move in one message, so 0.4.0 evicts the excess. */
+  beforeSending(senders: Sender[]): void {
+    if (this.usesSegments) return;
+    const info = this.context.engine.lookupId(this.context.group, NO_KEY, 0);
+    if (info !== null) evict(info, senders);
+  }
+
+  /** Prepares to open a range. Its ids must not be charged for time before their arrival. */
+  beforeReceiving(): void {
+    this.readAt = performance.now();
+    this.scheduleTick();
+  }
+
+  private readClock(): number {
+    const now = performance.now();
+    this.clock += Math.min(now - this.readAt, CLOCK_STEP_MS_MAX);
+    this.readAt = now;
+    return Math.floor(this.clock);
+  }
+
+  private scheduleTick(): void {
+    if (!this.isStarted) return;
+    this.timer ??= setTimeout(() => {
+      this.timer = undefined;
+      if (!this.context.engine.isEnding) this.context.resume(() => this.tick());
+    }, ID_TICK_MS).unref();
+  }
+
+  /** Logs the clock, for as long as the shard has ids. */
+  private tick(): void {
+    const { engine, group, send } = this.context;
+    const info = engine.shardInfo(group);
+    if (!info?.hasIds) return;
+    this.scheduleTick();
+    this.hasLevel ||= info.idClock > 0;
+    // An entry of an earlier term may have been applied after the election.
+    this.clock = Math.max(this.clock, info.idClock);
+    if (this.usesSegments) send((writer) => writer.addIds(this.readClock(), []));
+  }
+}
+
+/** Stores results as 0.4.0 does: as the commands of a chained mutation that changes nothing. */
+function writeInSessions(writer: EntryWriter, key: CachedKey, outcomes: Outcome[]): void {
+  // A session's request numbers must ascend within a mutation.
+  outcomes.sort((a, b) => a.request - b.request);
+  const { identity, value, endsAfter } = key;
+  const unchanged = { identity, version: CHAINED_BASE, load: 0, value, size: 0, endsAfter };
+  writer.addMutation(unchanged, "keep", outcomes);
+  key.sections++;
+}
+
+function evictionsIn(info: Buffer): number {
+  return info.readDoubleLE(16);
+}
+
+/** Evicts the sessions listed in a `lookupId` reply with the next entry. */
+function evict(info: Buffer, senders: Sender[]): void {
+  const end = HEAD_BYTES + SESSION_BYTES * evictionsIn(info);
+  for (let at = HEAD_BYTES; at < end; at += SESSION_BYTES) {
+    const [node, incarnation] = [info.readDoubleLE(at), info.readDoubleLE(at + 8)];
+    sessionIn(senders, node, incarnation).acknowledged = ALL;
+  }
+}
