@@ -160,7 +160,8 @@ async function bundleAdapters() {
   const entries = new Map([
     [join(ROOT, "ts/index.ts"), "../index.cjs"],
     [join(ROOT, "ts/node/core-api.ts"), "../index.cjs"],
-    // There must be one `RaftKVError` class.
+    // There must be one default node and one `RaftKVError` class.
+    [join(ROOT, "ts/parts/nodes.ts"), "../index.cjs"],
     [join(ROOT, "ts/base/errors.ts"), "../index.cjs"],
     [join(ROOT, "ts/parts/index.ts"), "../parts.cjs"],
   ]);

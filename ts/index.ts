@@ -1,16 +1,6 @@
 /** raft-kv: a distributed, fault-tolerant key-value store that lives inside a Node.js service. */
-import { Keyspace } from "./node/api/keyspace.ts";
-import { RaftKVFunctions } from "./node/api/raft-kv.ts";
-import { addBuiltInModules } from "./node/keyspaces/built-in-modules.ts";
-import { NodeLifecycle } from "./node/lifecycle.ts";
-import { PART_MODULES } from "./parts/modules.ts";
-import { queueAdmin } from "./parts/queue/admin.ts";
-
-addBuiltInModules(PART_MODULES);
-NodeLifecycle.openQueue = (lifecycle, name) =>
-  queueAdmin(new RaftKVFunctions(lifecycle), new Keyspace(name, lifecycle));
-
 export * from "./node/core-api.ts";
+export { configure, createNode, RaftFleet, RaftKV } from "./parts/nodes.ts";
 export type {
   StoreAtomicOperation,
   StoreCommitResult,

@@ -9,6 +9,7 @@
 import { RaftFleetFunctions } from "../../ts/node/api/raft-fleet.ts";
 import { RaftKVFunctions } from "../../ts/node/api/raft-kv.ts";
 import { NodeLifecycle } from "../../ts/node/lifecycle.ts";
+import { PARTS } from "../../ts/parts/nodes.ts";
 import { bypassFastPath } from "../integration/node/support/fast-path.ts";
 import { setLegacyGroups } from "../integration/node/support/legacy-groups.ts";
 import { Callers } from "./callers.ts";
@@ -226,6 +227,7 @@ class Simulation {
     node.owner = owner;
     node.process = `${node.name}.${++node.starts}`;
     const lifecycle = new NodeLifecycle(
+      PARTS,
       {
         ...{ listen: node.listen, seeds: this.nodes.slice(0, 3).map(({ listen }) => listen) },
         ...{

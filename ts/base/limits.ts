@@ -261,3 +261,6 @@ export const LIST_ENTRIES_MAX = 1_000;
 export const LIST_BYTES_MAX: number = 16 * 1024 * 1024;
 /** An ordered key is at most nine times as long as its key, as for an array of small numbers. */
 export const ORDERED_KEY_BYTES_MAX: number = 9 * KEY_BYTES_MAX;
+
+/** Without a renewal, the signal of a lease aborts after this fraction of it, leaving time to stop. */
+export const LEASE_SAFE_RATIO = 0.75;

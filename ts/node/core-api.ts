@@ -1,4 +1,4 @@
-/** The public API that parts are built on. `index.ts` exports it together with the store. */
+/** The public API that parts are built on. `index.ts` exports it together with the nodes and the store. */
 export type { AdminFunctions } from "../admin/admin.ts";
 export type * from "../admin/backup-file/types.ts";
 export type { KeysOptions } from "../admin/data.ts";
@@ -86,7 +86,7 @@ export type {
 } from "../shard/module/module.ts";
 export { connect, type RaftKVClient } from "./api/client.ts";
 export type { Keyspace } from "./api/keyspace.ts";
-export { configure, createNode, RaftFleet, RaftKV, type RaftKVNode } from "./api/node.ts";
+export type { RaftKVNode } from "./api/node.ts";
 export type {
   RaftFleetFunctions,
   RunningAdminServer,

@@ -1,4 +1,5 @@
 /** The lifecycle of a node, from `activate` to `close`. */
+
 import { AdminFunctions } from "../admin/admin.ts";
 import { Dashboard } from "../admin/dashboard/dashboard.ts";
 import type { Route } from "../admin/http/route.ts";
@@ -35,6 +36,7 @@ import { Core } from "./core/core.ts";
 import { followCluster, openReplacement } from "./departed-node.ts";
 import { DiskSpaceWaiter } from "./disk-space.ts";
 import { Endpoint } from "./endpoint.ts";
+import type { BuiltInModules } from "./keyspaces/built-in-modules.ts";
 import { KeyspaceService } from "./keyspaces/keyspace-service.ts";
 import { type Gateway, LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";
 import { rejectOpensUntilInit } from "./keyspaces/open-handler.ts";
@@ -86,6 +88,12 @@ export function adminFunctions(member: () => NodeLifecycle): AdminFunctions {
   );
 }
 
+/** What a node needs of the parts, which are in a higher layer. */
+export interface Parts {
+  readonly builtIns: BuiltInModules;
+  openQueue(lifecycle: NodeLifecycle, name: string): ManagedQueue;
+}
+
 /**
  * A node's lifecycle state machine. Each transition is claimed before the first await, so
  * concurrent calls cannot open or close anything twice.
@@ -94,8 +102,6 @@ export function adminFunctions(member: () => NodeLifecycle): AdminFunctions {
  * A node whose disk filled up reopens automatically.
  */
 export class NodeLifecycle extends Endpoint implements AdministeredNode {
-  /** Set by the package's entry point, because queues are in a higher layer. */
-  static openQueue: ((lifecycle: NodeLifecycle, name: string) => ManagedQueue) | undefined;
   readonly isClient = false;
   readonly events: RaftKVEventEmitter;
   readonly admin: AdminFunctions = adminFunctions(() => this);
@@ -117,20 +123,27 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** Set until the node closes or has refused to leave. */
   private leaving: Promise<void> | undefined;
   private readonly modules: Map<string, (core: Core) => BuildMachine>;
+  private readonly parts: Parts;
   private readonly diskSpace = new DiskSpaceWaiter();
 
   /**
    * `open` creates the engine. Simulations replace it. The member of a shared node uses the events,
    * group modules and settings of the application's lifecycle, its `owner`.
    */
-  constructor(options: NodeOptions, open: EngineOpener = openEngine, owner?: NodeLifecycle) {
+  constructor(
+    parts: Parts,
+    options: NodeOptions,
+    open: EngineOpener = openEngine,
+    owner?: NodeLifecycle,
+  ) {
     super();
+    this.parts = parts;
     this.owner = owner;
     this.events = owner?.events ?? new RaftKVEventEmitter();
     this.modules = owner?.modules ?? new Map();
     this.activatedSettings = owner?.activatedSettings;
     const active = () => (this.state.name === "active" ? this.state.active : undefined);
-    const openQueue = (name: string) => NodeLifecycle.openQueue?.(this, name);
+    const openQueue = (name: string) => parts.openQueue(this, name);
     this.queues = new QueueMonitor(queueSource(() => active()?.keyspaces, openQueue));
     this.dashboard = new Dashboard(dashboardSource(active, this.events, () => this.adminPorts()));
     this.options = options;
@@ -440,8 +453,15 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
       const secured = await withLoopbackSecurity(settings);
       const inMemory = { ...secured, dataDir: ":memory:" };
       core = await Core.openAlone(zone, inMemory, this.events, [], this.openEngine);
-      const client = { core, keyspaces: new LocalKeyspaces(core, { holdsLeases: true }) };
-      const shared = new SharedNode(client, secured, new NodeLifecycle({}, this.openEngine, this));
+      const client = {
+        core,
+        keyspaces: new LocalKeyspaces(core, { holdsLeases: true, builtIns: this.parts.builtIns }),
+      };
+      const shared = new SharedNode(
+        client,
+        secured,
+        new NodeLifecycle(this.parts, {}, this.openEngine, this),
+      );
       state.shared = shared;
       recordNewDirectory(settings);
       await shared.start(state.cancel.signal);
@@ -478,7 +498,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
       return this.join(zone, await withLoopbackSecurity(closed), state);
     }
     recordJoined(settings);
-    const keyspaces = new LocalKeyspaces(core);
+    const keyspaces = new LocalKeyspaces(core, { builtIns: this.parts.builtIns });
     this.onJoined?.({ core, keyspaces });
     keyspaces.isStarting = () => (this.owner ?? this).isStarting;
     rejectOpensUntilInit(core);

@@ -1,4 +1,4 @@
-/** `raft-kv/parts`: ready-made building blocks, implemented on the public API alone. */
+/** `raft-kv/parts`: ready-made building blocks, implemented on keyspaces and transactions. */
 export * from "./cache/cache.ts";
 export { type ChannelListener, Channels, type ChannelsOptions, openChannels } from "./channels.ts";
 export { Counters, openCounters } from "./counters.ts";

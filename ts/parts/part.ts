@@ -4,12 +4,12 @@ import { checkOptions, invalidOption } from "../base/validation.ts";
 import {
   type Keyspace,
   type Policy,
-  RaftKV,
   RaftKVError,
   type RaftKVFunctions,
   type RaftOptions,
   type ValuePerKey,
 } from "../node/core-api.ts";
+import { RaftKV } from "./nodes.ts";
 
 /** Options that every part accepts. */
 export interface PartOptions {
@@ -27,9 +27,6 @@ export interface LocalReadsOptions extends PartOptions {
    */
   readonly localReads?: boolean | undefined;
 }
-
-/** Without a renewal, a signal aborts after this fraction of the lease, leaving time to stop. */
-export const LEASE_SAFE_RATIO = 0.75;
 
 /** Captured at load time, so that fake timers in a test cannot swallow the callback. */
 const { setImmediate } = globalThis;

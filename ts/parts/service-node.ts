@@ -1,7 +1,8 @@
 /** Creates and starts a node whose lifecycle a web framework manages. */
 
 import { checkOptions, invalidOption, optionError } from "../base/validation.ts";
-import { createNode, type NodeOptions, type RaftKVNode } from "../node/core-api.ts";
+import type { NodeOptions, RaftKVNode } from "../node/core-api.ts";
+import { createNode } from "./nodes.ts";
 
 /** The result of `createNode` or `connect`, or `{ fleet: RaftFleet, kv: RaftKV }`. */
 export type ServiceNode = Pick<RaftKVNode, "fleet" | "kv">;

@@ -1,4 +1,5 @@
 /** The HTTP data routes: their OpenAPI description, the data token and idempotency keys. */
+
 import { readFileSync } from "node:fs";
 import { Ajv2020 } from "ajv/dist/2020.js";
 import { expect, test } from "vitest";
@@ -7,6 +8,7 @@ import { resolveAdmin, resolveDashboard } from "../../../ts/config/options/admin
 import { type AdminOptions, openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
 import { adminRoutes } from "../../../ts/node/wiring/admin-routes.ts";
+import { PARTS } from "../../../ts/parts/nodes.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { queueWithDeadJobs } from "./support/queues.ts";
@@ -23,7 +25,7 @@ interface Operation {
 }
 
 const DATA_TOKEN = "a-token-for-keys-and-values";
-const ROUTES = adminRoutes(new NodeLifecycle({}));
+const ROUTES = adminRoutes(new NodeLifecycle(PARTS, {}));
 const SPEC = parse(
   readFileSync(new URL("../../../docs/reference/openapi.yaml", import.meta.url), "utf8"),
 );

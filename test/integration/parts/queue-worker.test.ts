@@ -1,8 +1,10 @@
 /** Queue workers under failing commands and slow handlers. */
+
 import { AsyncLocalStorage } from "node:async_hooks";
 import { expect, it, onTestFinished, vi } from "vitest";
+import { LEASE_SAFE_RATIO } from "../../../ts/base/limits.ts";
 import { RaftKVError } from "../../../ts/index.ts";
-import { LEASE_SAFE_RATIO, openPart } from "../../../ts/parts/part.ts";
+import { openPart } from "../../../ts/parts/part.ts";
 import { type QueueCommand, queueModule, type WorkResult } from "../../../ts/parts/queue/module.ts";
 import { Queue } from "../../../ts/parts/queue/queue.ts";
 import { QueueStore } from "../../../ts/parts/queue/store.ts";

@@ -5,6 +5,7 @@ import type { NodeOptions } from "../../../ts/config/options/node-options.ts";
 import { RaftFleetFunctions } from "../../../ts/node/api/raft-fleet.ts";
 import { RaftKVFunctions } from "../../../ts/node/api/raft-kv.ts";
 import { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
+import { PARTS } from "../../../ts/parts/nodes.ts";
 import { type Calls, type IdKeyspace, KEYSPACE } from "../calls.ts";
 import { mutatingModule } from "../mutating-module.ts";
 import { FEW } from "../policies.ts";
@@ -62,7 +63,11 @@ export class Instance {
     const options = { ...service.options(), listen, dataDir: `/${name}`, logger, ...overrides };
     this.starts++;
     this.owner = { alive: true };
-    const lifecycle = new NodeLifecycle({ ...options, insecure: true }, world.opener(this.owner));
+    const lifecycle = new NodeLifecycle(
+      PARTS,
+      { ...options, insecure: true },
+      world.opener(this.owner),
+    );
     this.lifecycle = lifecycle;
     void world.time.as(this.owner, () =>
       this.live(lifecycle).catch((error) => world.time.fail(error)),

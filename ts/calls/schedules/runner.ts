@@ -4,6 +4,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { forgetAborted, onceAborted } from "../../base/flow/abort-signals.ts";
 import { onClockJump } from "../../base/flow/clock-jumps.ts";
 import { pause } from "../../base/flow/deadline.ts";
+import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
 import { describeThrown } from "../../shard/module/describe.ts";
 import type { ActiveRun, ScheduleCommand, ScheduleResult } from "./module.ts";
 
@@ -40,8 +41,6 @@ export interface RunnerPorts {
 
 /** Renewals per lease period. */
 const RENEWALS = 4;
-/** Without a renewal, the signal aborts after this fraction of the lease, leaving time to stop. */
-const LEASE_SAFE_RATIO = 0.75;
 /** The delay before retrying a failed command. */
 const RETRY_MS = 500;
 /** The longest polling interval, because another process may change the timing. */

@@ -1,7 +1,6 @@
-/** The default node, and the factory for additional nodes in the same process. */
+/** A node as the application sees it. */
 
-import type { NodeOptions, NodeSettings } from "../../config/options/node-options.ts";
-import { NodeLifecycle } from "../lifecycle.ts";
+import type { NodeSettings } from "../../config/options/node-options.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { RaftFleetFunctions } from "./raft-fleet.ts";
@@ -66,41 +65,4 @@ export class Node implements RaftKVNode {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }
-}
-
-/**
- * Creates a node that is independent of the default one.
- *
- * @param options - Validated by `fleet.activate`, which rejects with `INVALID_OPTION`.
- * @returns An inactive node.
- * @example
- * ```ts
- * const node = createNode({ dataDir: ":memory:" });
- * await node.fleet.activate("zone-a");
- * await node.kv.init();
- * await node.close();
- * ```
- */
-export function createNode(options: NodeOptions = {}): RaftKVNode {
-  return new Node(new NodeLifecycle(options));
-}
-
-const defaultLifecycle = new NodeLifecycle({});
-
-const defaultNode = new Node(defaultLifecycle);
-
-/** Lifecycle, cluster membership and consensus groups of the process's default node. */
-export const RaftFleet: RaftFleetFunctions = defaultNode.fleet;
-
-/** Keyspaces of the process's default node. */
-export const RaftKV: RaftKVFunctions = defaultNode.kv;
-
-/**
- * Sets the default node's options. Call it before `RaftFleet.activate`.
- *
- * @param options - Merged with the options of earlier calls.
- * @throws `INVALID_OPTION`, or `NOT_INACTIVE` if the node is already active.
- */
-export async function configure(options: NodeOptions): Promise<void> {
-  defaultLifecycle.configure(options);
 }

@@ -6,19 +6,19 @@ import type { BuiltInId } from "../../cluster/directory/state.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { ModuleIdentity } from "./open-request.ts";
 
-const catalogue: ValuePerKey[] = [
-  scheduleModule as ValuePerKey,
-  transactionIdsModule as ValuePerKey,
-];
+/** The node's own modules, and those of the parts, which come from a higher layer. */
+export class BuiltInModules {
+  private readonly modules: readonly ValuePerKey[];
 
-/** Called by the package's entry point, because the parts are in a higher layer. */
-export function addBuiltInModules(modules: readonly ValuePerKey[]): void {
-  catalogue.push(...modules);
-}
+  constructor(ofParts: readonly ValuePerKey[] = []) {
+    this.modules = [scheduleModule as ValuePerKey, transactionIdsModule as ValuePerKey, ...ofParts];
+  }
 
-/** Finds a module of the given version or later. Modules accept the calls of earlier versions. */
-export function findBuiltInModule({ kind, version }: BuiltInId): ValuePerKey | undefined {
-  return catalogue.find((it) => it.kind === kind && (it.builtInVersion ?? 0) >= version);
+  /** Finds a module of the given version or later. Modules accept the calls of earlier versions. */
+  find(id: BuiltInId | null | undefined): ValuePerKey | undefined {
+    if (!id) return undefined;
+    return this.modules.find((it) => it.kind === id.kind && (it.builtInVersion ?? 0) >= id.version);
+  }
 }
 
 /** Returns `undefined` for an application's module, even if a built-in one has the same kind. */

@@ -4,7 +4,6 @@ import { RaftKVError } from "../../base/errors.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { Core } from "../core/core.ts";
-import { findBuiltInModule } from "./built-in-modules.ts";
 import type { LocalKeyspaces } from "./local-keyspaces.ts";
 
 const RETRY_MS = 1_000;
@@ -43,7 +42,7 @@ export class HostedKeyspaces {
   }
 
   private async bind({ name, settings: { builtIn } }: KeyspaceEntry): Promise<void> {
-    const module = builtIn && findBuiltInModule(builtIn);
+    const module = this.keyspaces.builtIns.find(builtIn);
     if (module === undefined) {
       const message = "its module comes from a newer raft-kv; upgrade this node";
       throw new RaftKVError("INVALID_MODULE", message, { keyspace: name });

@@ -31,6 +31,7 @@ import { NativeGroup } from "../consensus-groups/native-group.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspacesPort, QueryTotals } from "../core/ports.ts";
 import { createNodeContext, heapOf } from "../wiring/shard-context.ts";
+import { BuiltInModules } from "./built-in-modules.ts";
 import { syncDirectoryReplica } from "./directory-commands.ts";
 import { DirectorySync } from "./directory-sync.ts";
 import { HookObserver } from "./hook-observer.ts";
@@ -68,6 +69,8 @@ const IDENTITY_IMAGE: StateImage<DirectoryState> = {
 
 /** Keeps bound modules, local shard replicas and the engine's routes in sync with the directory. */
 export class LocalKeyspaces implements KeyspacesPort {
+  /** The modules that this process can run without the application. */
+  readonly builtIns: BuiltInModules;
   readonly sync: DirectorySync;
   private readonly holds: RestoreHolds;
   readonly holdsLeases: boolean;
@@ -98,7 +101,8 @@ export class LocalKeyspaces implements KeyspacesPort {
   /** The directory's workflows as of the previous change. */
   private workflows: DirectoryState["workflows"] | undefined;
 
-  constructor(core: Core, { holdsLeases = false } = {}) {
+  constructor(core: Core, { holdsLeases = false, builtIns = new BuiltInModules() } = {}) {
+    this.builtIns = builtIns;
     this.holdsLeases = holdsLeases;
     this.core = core;
     this.sync = new DirectorySync(core, this);

@@ -12,7 +12,7 @@ import { checkKeyspaceName, checkPolicy } from "../../config/options/checks.ts";
 import { checkRaftOptions } from "../../config/options/raft-options.ts";
 import type { Core } from "../core/core.ts";
 import { awaitedModules } from "../readiness.ts";
-import { builtInIdOf, findBuiltInModule } from "./built-in-modules.ts";
+import { builtInIdOf } from "./built-in-modules.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
 import {
   type ModuleIdentity,
@@ -87,7 +87,7 @@ export class OpenHandler {
     const { name, mode, token } = request;
     if (this.keyspaces.isStarting()) throw stillStarting();
     const builtIn = builtInIdOf(request.module);
-    if (builtIn !== undefined && findBuiltInModule(builtIn) === undefined) {
+    if (builtIn !== undefined && this.keyspaces.builtIns.find(builtIn) === undefined) {
       const message = `the members do not have version ${builtIn.version} of the built-in module ${describeInput(builtIn.kind)}: upgrade raft-kv on the members before the clients`;
       throw refusal("MODULE_NOT_BOUND", message, name);
     }

@@ -35,7 +35,7 @@ import type {
   ValueReply,
 } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
-import { builtInIdOf, findBuiltInModule } from "../keyspaces/built-in-modules.ts";
+import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
@@ -242,7 +242,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   canHost(builtIn: BuiltInId): boolean {
-    return findBuiltInModule(builtIn) !== undefined;
+    return this.keyspaces.builtIns.find(builtIn) !== undefined;
   }
 
   async commandOnAllKeys(keyspace: string, argument: unknown): Promise<void> {
@@ -255,13 +255,15 @@ export class NodeAdminPorts implements AdminPorts {
 
   restoreMarker(keyspace: string): string | undefined {
     const builtIn = this.directory().keyspaces.get(keyspace)?.settings.builtIn;
-    const module = builtIn ? findBuiltInModule(builtIn) : this.keyspaces.get(keyspace).module;
+    const module = builtIn
+      ? this.keyspaces.builtIns.find(builtIn)
+      : this.keyspaces.get(keyspace).module;
     return module?.restoreMarker;
   }
 
   /** The built-in module that all members must bind for a restored keyspace, if any. */
   private partToHost({ name, builtIn, isHosted }: KeyspaceDescription): BuiltInId | undefined {
-    const part = builtInIdOf(builtIn ? findBuiltInModule(builtIn) : undefined);
+    const part = builtInIdOf(this.keyspaces.builtIns.find(builtIn));
     if (!this.isBound(name)) return part;
     // The binding that a removed keyspace leaves behind would not survive a restart.
     const bound = builtInIdOf(this.keyspaces.get(name).module);

@@ -1,6 +1,5 @@
 /** Finds the cluster's job queues for the admin tools. */
 import type { ManagedQueue, QueueSource } from "../../admin/queues/ports.ts";
-import { RaftKVError } from "../../base/errors.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
@@ -23,7 +22,7 @@ export function builtInKindOf(
 /** `keyspaces` returns those of the active node, if there is one. */
 export function queueSource(
   keyspaces: () => LocalKeyspaces | undefined,
-  open: (name: string) => ManagedQueue | undefined,
+  open: (name: string) => ManagedQueue,
 ): QueueSource {
   return {
     names() {
@@ -34,10 +33,6 @@ export function queueSource(
         .map(({ name }) => name)
         .sort();
     },
-    open(name) {
-      const queue = open(name);
-      if (queue !== undefined) return queue;
-      throw new RaftKVError("INTERNAL", "the package's entry point has not been loaded");
-    },
+    open,
   };
 }

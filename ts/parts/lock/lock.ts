@@ -1,8 +1,8 @@
 /** A held lock and the renewal of its lease. */
 
 import { isTransient } from "../../base/errors.ts";
+import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
-import { LEASE_SAFE_RATIO } from "../part.ts";
 
 /** The dependencies of a `Lock`. */
 export interface LockPorts {

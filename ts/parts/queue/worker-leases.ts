@@ -1,7 +1,7 @@
 /** A worker's leases, and the jobs that it runs under them. */
+import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
 import { checkDuration } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
-import { LEASE_SAFE_RATIO } from "../part.ts";
 import { readRecord, type Settings } from "./record.ts";
 import type { LeasedJob } from "./transitions.ts";
 

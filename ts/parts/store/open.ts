@@ -2,14 +2,8 @@
 
 import { copyOptions } from "../../base/copy-options.ts";
 import { invalidOption, isPlainObject } from "../../base/validation.ts";
-import {
-  createNode,
-  type NodeOptions,
-  type Policy,
-  RaftKV,
-  type RaftKVFunctions,
-  type RaftKVNode,
-} from "../../node/core-api.ts";
+import type { NodeOptions, Policy, RaftKVFunctions, RaftKVNode } from "../../node/core-api.ts";
+import { createNode, RaftKV } from "../nodes.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
 import { StoreLifecycle } from "./lifecycle.ts";
 import { StoreListing } from "./listing.ts";

@@ -19,6 +19,7 @@ import { mapModule, registerModule } from "../support/modules.ts";
 const PUBLIC = [
   ...[
     "ts/node/api/node.ts",
+    "ts/parts/nodes.ts",
     "ts/node/api/raft-fleet.ts",
     "ts/node/api/raft-kv.ts",
     "ts/node/api/keyspace.ts",

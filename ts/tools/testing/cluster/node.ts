@@ -4,6 +4,7 @@ import { RaftKVError } from "../../../base/errors.ts";
 import type { NodeOptions } from "../../../config/options/node-options.ts";
 import { Node, type RaftKVNode } from "../../../node/api/node.ts";
 import { NodeLifecycle } from "../../../node/lifecycle.ts";
+import { PARTS } from "../../../parts/nodes.ts";
 import { openEngine, type TestableEngine } from "../../../replica/addon/engine.ts";
 import type { TestClock } from "./clock.ts";
 
@@ -46,7 +47,7 @@ export class ClusterNode extends Node implements TestNode {
     clock: TestClock,
   ) {
     const opened: EngineState = { cuts: [[], []] };
-    const node = new NodeLifecycle(options, async (settings, onEvents) => {
+    const node = new NodeLifecycle(PARTS, options, async (settings, onEvents) => {
       const engine = await openEngine(settings, (events, more) => {
         onEvents(clock.restamp(events), more);
       });
