@@ -286,7 +286,7 @@ export function storedBytesOf(
   const stored = new Map<string, StoredBytes>();
   for (const { name, group } of keyspaces.flatMap(({ shards }) => shards)) {
     const report = reports.get(leaders.get(group) ?? 0);
-    if (report?.shardBytes === undefined) continue;
+    if (report === undefined) continue;
     const bytes = report.shardBytes.get(group) ?? 0;
     stored.set(name, { bytes, bytesMax: shardBytesMax(report.keysBytesMax) });
   }

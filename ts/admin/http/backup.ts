@@ -1,5 +1,5 @@
 /**
- * Backup and restore routes, private to the CLI of this and the previous release. The CLI owns the
+ * Backup and restore routes, private to the CLI of this release and of 0.4.0. The CLI owns the
  * files, and the node reads or writes a bounded amount of entries per request. A restore sends them
  * as base64 in JSON. A backup gets them in binary, since base64 would dominate its event-loop time.
  */

@@ -56,7 +56,7 @@ export function findDestination(
   return { keyspace: describeKeyspace(existing), isStore };
 }
 
-/** Whether a keyspace is a store. Older releases did not record the kind, so the name may decide. */
+/** Whether a keyspace is a store. One from before 0.3.0 may have no kind, so the name may decide. */
 export function mayBeStore({
   name,
   builtIn,

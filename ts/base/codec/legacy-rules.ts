@@ -1,5 +1,5 @@
 /**
- * The value rules of earlier releases: a Buffer is a Uint8Array, and private state is dropped
+ * The value rules up to 0.2.0 (format 5): a Buffer is a Uint8Array, and private state is dropped
  * instead of rejected. They apply wherever all releases must compute the same result: when a
  * command log is applied, and in checksums.
  */

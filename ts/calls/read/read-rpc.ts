@@ -256,8 +256,6 @@ export class ReadCalls {
     const message = {
       type: READ_CALL,
       reads: new Rows(reads),
-      // A base-level leader defers nothing without this.
-      mayPutOff: true,
       mayHurry,
       waitMs,
       lane: readClass,

@@ -177,7 +177,6 @@ export class RemoteReads {
         const code = error instanceof RaftKVError ? error.code : "INTERNAL";
         if (code !== "OVERLOADED") return this.unanswered(node, group, code);
         this.hints.forget(group, node);
-        // Older releases do not name the budget.
         const { budget = "query_queue_delay" } = error as RaftKVError;
         throw overloadError(budget, question.target, "not applied", error);
       },

@@ -7,7 +7,6 @@ import { callWithBackpressure } from "./large-calls.ts";
 import type { NodeRpc, RpcMessage } from "./node-rpc.ts";
 
 const CALL = {
-  probe: "spool.probe",
   read: "spool.read",
   write: "spool.write",
   release: "spool.release",
@@ -60,8 +59,6 @@ export class Spool {
   constructor(calls: NodeRpc, node: number) {
     this.calls = calls;
     this.node = node;
-    // Base-level nodes ask this before they move a large value.
-    calls.handle(CALL.probe, () => true);
     calls.handle(CALL.read, ({ id, offset }) =>
       this.get(String(id)).subarray(Number(offset), Number(offset) + CHUNK_BYTES),
     );

@@ -42,10 +42,7 @@ export type ScheduleCommand =
   | { readonly type: "set"; readonly timing: Timing }
   /** Claims a run if one is due. */
   | { readonly type: "begin"; readonly node: string; readonly lease: number }
-  /**
-   * Extends a run's lease. A lease of 0 returns a run that has not started, which older releases
-   * treat as lost.
-   */
+  /** Extends a run's lease. A lease of 0 returns a run that has not started. */
   | { readonly type: "renew"; readonly token: number; readonly lease: number }
   /** Finishes a run. */
   | { readonly type: "end"; readonly token: number; readonly error: string | null }
@@ -65,7 +62,7 @@ export interface ScheduleResult {
   readonly run: ActiveRun | null;
   /** Milliseconds until the caller should try again, or `null` if no run is scheduled. */
   readonly wait: number | null;
-  /** Set by `begin` if the schedule does not exist. Older releases omit it. */
+  /** Set by `begin` if the schedule does not exist. */
   readonly isGone?: true;
 }
 
@@ -75,7 +72,7 @@ const LATE_MS = 5_000;
 const RESTORE_POLL_MS = 500;
 
 /**
- * The tombstone that carries a removed schedule's `former` lease. Older releases see a schedule
+ * The tombstone that carries a removed schedule's `former` lease. It looks like a schedule
  * that is never due, with a timing that any `set` replaces.
  */
 const REMOVED = { timing: { every: 0 }, next: null, running: null, last: null } as const;

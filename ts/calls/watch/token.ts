@@ -6,7 +6,7 @@ export interface Position {
   readonly group: number;
   readonly after: number;
   readonly given: number;
-  /** How often the group was rewound before. Earlier releases neither write nor read it. */
+  /** How often the group was rewound before. Tokens from before 0.3.0 may lack it. */
   readonly rewinds: number;
 }
 
@@ -26,9 +26,9 @@ export interface ScannedRange {
 /** A decoded resume token. */
 export interface ResumePoint {
   readonly keyspace: string;
-  /** Distinguishes keyspaces that reuse a name. Earlier releases neither write nor read it. */
+  /** Distinguishes keyspaces that reuse a name. Tokens from before 0.3.0 may lack it. */
   readonly number: number | null;
-  /** The cluster id. Earlier releases neither write nor read it. */
+  /** The cluster id. Tokens from before 0.3.0 may lack it. */
   readonly cluster: string | null;
   readonly positions: readonly Position[];
   /** Transfers that were reached in the sender's feed but not yet in the receiver's. */

@@ -122,7 +122,7 @@ export interface Claim extends WorkflowLease {
   readonly workflow: number;
   /** The sender leads the directory, so it may preempt the previous owner. */
   readonly leads?: boolean;
-  /** The sender's term. Older releases omit it. */
+  /** The sender's term. Log entries from before 0.3.0 may lack it. */
   readonly term?: number;
 }
 

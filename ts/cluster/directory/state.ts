@@ -79,14 +79,14 @@ export interface KeyspaceSettings extends GroupOverrides {
   readonly isKept?: boolean;
   /** Marks keyspaces whose contents the admin tools discover automatically. */
   readonly holds?: "schedules";
-  /** The keyspace's module, if it is built in. Older releases did not record it. */
+  /** The keyspace's module, if it is built in. Keyspaces from before 0.3.0 may lack it. */
   readonly builtIn?: BuiltInId;
   /** A client has opened this built-in keyspace, so every member binds its module. */
   readonly isHosted?: true;
   /** The shards keep an ordered index, or are building it. Never unset. */
   readonly ordered?: true;
   readonly hold?: RestoreHold | null;
-  /** The application chose a policy that equals the default of an older release. */
+  /** The application chose a policy that equals the default before 0.4.0. */
   readonly keepsPolicy?: true;
   /** The latest decisions, oldest first. */
   readonly decisions?: readonly Decision[];

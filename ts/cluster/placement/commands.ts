@@ -231,7 +231,6 @@ export interface FleetAnswers {
   nodes: readonly FleetNode[];
   groups: readonly FleetGroup[];
   group: FleetGroup | null;
-  /** Only base-level nodes ask this. */
   transactionsEnabled: boolean;
 }
 

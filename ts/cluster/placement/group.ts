@@ -24,8 +24,8 @@ export interface FleetGroup extends GroupOverrides {
   /** The explicitly preferred leader, which applies while it is a voter. */
   readonly preferred?: number;
   /**
-   * Equals `preferred` if leader spreading chose it. Older releases do not record this field, so no
-   * command's effect may depend on it.
+   * Equals `preferred` if leader spreading chose it. Snapshots from before 0.3.0 may lack this field,
+   * so no command's effect may depend on it.
    */
   readonly spreadTo?: number;
   /**

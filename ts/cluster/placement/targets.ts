@@ -214,7 +214,7 @@ export function nextVoters(
   return steps.find((after) => isSafeChange(members, after, reachable)) ?? null;
 }
 
-/** Unreachable voters go first, then those that must vacate. Older releases reverse the two. */
+/** Unreachable voters go first, then those that must vacate. 0.2.0 (format 5) reversed the two. */
 function removalPriority(state: FleetState, group: FleetGroup, id: number): number {
   const unreachable = isReachable(state, id) ? 0 : 1;
   const vacating = mustVacate(state, group, id) ? 1 : 0;

@@ -173,10 +173,8 @@ export class GroupRecovery {
     for (;;) {
       this.core.checkOpen();
       const roll = await discovery.rollCall();
-      // Older releases list no nodes in a roll call, so consult their logs too.
-      const logs = (await this.survey([...roll.present], [FLEET_GROUP])).byGroup.get(FLEET_GROUP);
       try {
-        return { ...roll, lost: this.resolve(names, new Set([...roll.named, ...membersIn(logs)])) };
+        return { ...roll, lost: this.resolve(names, roll.named) };
       } catch (error) {
         if (this.cluster.isJoined || deadline.isOver()) throw error;
         await pause(RECOVERY_PAUSE_MS);

@@ -157,8 +157,6 @@ export interface NodeSettings {
   /** Set at activation if the node has no credentials because its cluster has none. */
   readonly isInOpenCluster?: true;
   readonly clusterName: string;
-  /** `RAFT_KV_CLUSTER` verbatim, if normalizing changed it. Peers of earlier releases expect that. */
-  readonly literalClusterName?: string;
   readonly durability: Durability;
   /** Bytes. */
   readonly memory: number;
@@ -292,12 +290,11 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
   return Object.freeze(settings);
 }
 
-/** Earlier releases used variables verbatim. Keeps their directories and clusters reachable. */
+/** Up to 0.2.0 (format 5), variables were used verbatim. Keeps those directories reachable. */
 function literalSettings(given: NodeOptions, environment: Environment): Partial<NodeSettings> {
-  const { RAFT_KV_DATA_DIR: path = "", RAFT_KV_CLUSTER: name = "" } = environment;
+  const { RAFT_KV_DATA_DIR: path = "" } = environment;
   const keepsPath = given.dataDir === undefined && path !== unquote(path) && holdsFiles(path);
-  const keepsName = given.clusterName === undefined && name !== unquote(name);
-  return { ...(keepsPath && { dataDir: path }), ...(keepsName && { literalClusterName: name }) };
+  return keepsPath ? { dataDir: path } : {};
 }
 
 function holdsFiles(directory: string): boolean {

@@ -365,7 +365,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    *
    * @param options - The prefix or range, which need an ordered keyspace. Default: all keys.
    * @returns The number of keys.
-   * @throws `NOT_ORDERED`, `UPGRADE_REQUIRED`, or as `list`.
+   * @throws `NOT_ORDERED`, or as `list`.
    */
   async count(options: KeyRangeOptions = {}): Promise<number> {
     try {
@@ -388,7 +388,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * @returns The exact number of keys that this call deleted.
    * @throws `INVALID_OPTION` if a selector is `undefined`, empty or misspelt.
    * @throws `ACCESS_DENIED` on a client, or if the hook has `onCommandCommitted` or `onValueExpired`.
-   * @throws `NOT_ORDERED`, `UPGRADE_REQUIRED`, or as `command`. If `outcome` is `"unknown"`, some
+   * @throws `NOT_ORDERED`, or as `command`. If `outcome` is `"unknown"`, some
    *   keys may have been deleted; call it again to finish.
    */
   clear(options?: ClearOptions): Promise<number>;
@@ -515,16 +515,6 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
     } catch (error) {
       return refuse(error);
     }
-  }
-
-  /** @internal Whether every member has a feature level. */
-  supportsFeatureLevel(level: number): boolean {
-    return this.endpoint.gateway().core.features.isSupported(level);
-  }
-
-  /** @internal Enables a feature level for a part that needs it. @throws `UPGRADE_REQUIRED` */
-  async requireFeatureLevel(level: number): Promise<void> {
-    await this.endpoint.gateway().core.features.require(level);
   }
 
   /** @internal Logs a part's warning, while the node runs. System dumps get only `redacted`. */

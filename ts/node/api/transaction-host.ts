@@ -76,7 +76,7 @@ export class NodeTransactionHost implements TransactionHost {
       const builtIn = builtInIdOf(transactionIdsModule);
       await this.opener.openIds(builtIn);
       if (endpoint.isClient || builtIn === undefined || isHosted()) return;
-      // Older releases register the keyspace first and label it afterwards.
+      // 0.2.0 labelled the keyspace after registering it, and may have crashed in between.
       await (await endpoint.service()).label(TRANSACTION_IDS_KEYSPACE, hostedLabels(builtIn));
     } catch (error) {
       this.ids = undefined;

@@ -21,7 +21,7 @@ import { BulkCommands } from "./bulk-commands.ts";
 import { KeyPages } from "./key-pages.ts";
 import { Listing, type MergedPage } from "./listing.ts";
 import type { LocalKeyspaces } from "./local-keyspaces.ts";
-import { SELECTION_FEATURE_LEVEL, Selections } from "./selection.ts";
+import { Selections } from "./selection.ts";
 
 /** A shard with its keyspace. */
 interface PlacedShard {
@@ -110,12 +110,8 @@ export abstract class KeyspaceAccess {
     return this.listing.page(this.requireEntry(name), plan);
   }
 
-  /** Counts or deletes keys on their leaders. @throws `NOT_ORDERED`, `UPGRADE_REQUIRED` */
+  /** Counts or deletes keys on their leaders. @throws `NOT_ORDERED` */
   async select(action: "count" | "clear", name: string, plan: SelectionPlan): Promise<number> {
-    const { features } = this.core;
-    // A client may not have heard of the last upgrade yet.
-    if (!features.isSupported(SELECTION_FEATURE_LEVEL)) await this.catchUp(plan.call);
-    features.checkSupported(SELECTION_FEATURE_LEVEL);
     if (!isEveryKey(plan)) await this.checkOrdered(name, plan.call);
     return this.selections[action](this.requireEntry(name), plan);
   }

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { CutCoordinator } from "../../admin/backup/cut-coordinator.ts";
 import type { SurveyedShard } from "../../admin/shard-survey.ts";
 import type { ShardInformation } from "../../admin/types.ts";
-import { checkElectionTimeout, checkOneVersion } from "../../admin/versions.ts";
+import { checkElectionTimeout } from "../../admin/versions.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { pickOverrides } from "../../base/group-overrides.ts";
@@ -277,7 +277,6 @@ export class KeyspaceService extends KeyspaceAccess {
 
   /** Changes the options of a keyspace's shards. */
   async setOptions(name: string, options: GroupOptions): Promise<void> {
-    checkOneVersion(this.core.fleet);
     checkElectionTimeout(this.core.settings, options);
     await this.directory({ type: "setKeyspaceOptions", name, options });
     // The options are committed. If this fails, the directory's leader updates the fleet later.

@@ -13,9 +13,6 @@ import type { Core } from "../core/core.ts";
 import { BULK_SHARDS_PER_NODE, type BulkCommands } from "./bulk-commands.ts";
 import { INDEX_POLL_MS, type Listing, rangesOf, stillBuilding } from "./listing.ts";
 
-/** The feature level whose leaders count and clear keys. */
-export const SELECTION_FEATURE_LEVEL = 3;
-
 /** All shards get the first read at once, so it is short. Leaders limit the later ones. */
 const FIRST_COUNT_KEYS = 256;
 
@@ -143,8 +140,6 @@ export class Selections {
     const workers = BULK_SHARDS_PER_NODE * Math.max(1, this.core.fleet.nodes.size);
     await Promise.all(Array.from({ length: workers }, work));
     if (failure === undefined) return total;
-    // An older node may have joined since the call began.
-    if (this.core.isOpen) this.core.features.checkSupported(SELECTION_FEATURE_LEVEL);
     throw failure;
   }
 

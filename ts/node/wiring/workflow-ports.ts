@@ -201,8 +201,7 @@ export class NodeWorkflowPorts implements WorkflowPorts {
   }
 
   async shardRead(group: number, read: ShardRead): Promise<ShardReadReply | Refusal> {
-    const isCopy = read.type === "chunk" || read.type === "changes";
-    const request = encodeValue(isCopy ? { ...read, acceptsSpooled: true } : read);
+    const request = encodeValue(read);
     const result = await this.core.reads.read(group, request, SHARD_READ_CALL, {});
     if (result instanceof Refusal) return result;
     if (!(result instanceof EncodedResult))

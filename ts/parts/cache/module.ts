@@ -82,7 +82,7 @@ export interface CacheLookup {
 
 /**
  * `null` reads an entry or a lease, and `"version"` a tag. Neither reads the clock, so followers can
- * answer them. `"use"` omits the entry's value. Earlier releases treat `"version"` like `"use"`.
+ * answer them. `"use"` omits the entry's value.
  */
 type CacheQuery = null | "version" | "use";
 
@@ -163,8 +163,7 @@ export const cacheModule: ValuePerKey<
     return [false, 1, kept, size];
   },
   query(kept, size, _key, query, context) {
-    // Earlier releases read a tag's TTL with `null`.
-    if (query === "version" || (query === null && kept.type !== "tag")) return [{ kept }, 1];
+    if (query !== "use") return [{ kept }, 1];
     const { now, endsAt = now } = context;
     const left = endsAt - now;
     return [{ kept: kept.type === "entry" ? { ...kept, value: undefined } : kept, left, size }, 1];

@@ -83,7 +83,7 @@ export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
     ...(timeout !== null && { timeout: checkTimeout(timeout) }),
   };
   const isDefault = Object.keys(settings).length === 0;
-  const record = toRecord("data", data, undefined, isDefault ? NO_SETTINGS : settings);
+  const record = toRecord("data", data, isDefault ? NO_SETTINGS : settings);
   if (id === undefined && delay === 0 && priority === 0) return defaultJob(record);
   return [record, id ?? null, delay, priority];
 }

@@ -43,7 +43,7 @@ export type JobRecord = string | RichRecord;
 interface JobContent {
   readonly data?: unknown;
   readonly settings: Settings;
-  /** See `stamp`. Absent from jobs that an older release accepted. */
+  /** See `stamp`. Absent from jobs that a release before 0.3.0 accepted. */
   readonly at?: number | undefined;
   /** See `withFailure`. */
   readonly failure?: Failure | undefined;
@@ -62,12 +62,6 @@ export const DONE_MS = 3_600_000;
 /** The levels of nesting that the queue's commands and values may add around a job's data. */
 const WRAPPING_DEPTH = 12;
 
-/**
- * Whether every member can pack records. Until then a repeated reference could block the head, so
- * data that is otherwise JSON is stored as JSON.
- */
-export type CanPack = () => boolean;
-
 /** The settings of a job without options. Its record is a JSON array. */
 export const NO_SETTINGS: Settings = {};
 
@@ -77,10 +71,9 @@ const RECORD_BYTES_MAX = { data: JOB_BYTES_MAX, result: JOB_BYTES_MAX, progress:
 export function toRecord(
   what: keyof typeof RECORD_BYTES_MAX,
   value: unknown,
-  canPack?: CanPack,
   settings: Settings = NO_SETTINGS,
 ): JobRecord {
-  const record = encodeRecord(value, settings, RECORD_BYTES_MAX[what], canPack);
+  const record = encodeRecord(value, settings, RECORD_BYTES_MAX[what]);
   const bytes = bytesOf(record);
   if (bytes <= RECORD_BYTES_MAX[what]) return record;
   throw optionError(
@@ -88,16 +81,11 @@ export function toRecord(
   );
 }
 
-function encodeRecord(
-  data: unknown,
-  settings: Settings,
-  bytesMax: number,
-  canPack: CanPack | undefined,
-): JobRecord {
+function encodeRecord(data: unknown, settings: Settings, bytesMax: number): JobRecord {
   try {
     const walk: JsonWalk = { parts: 0, nested: undefined, hasRepeats: false };
     if (data === undefined || isJson(data, walk)) {
-      if (!walk.hasRepeats || canPack?.() === false) return jsonOf(data, settings);
+      if (!walk.hasRepeats) return jsonOf(data, settings);
       const record = richRecordOf(data, settings);
       // Text that is mostly ASCII can take half the space as JSON.
       return record.bytes <= bytesMax ? record : jsonOf(data, settings);
@@ -158,7 +146,7 @@ function isPacked(record: string): boolean {
   return record[0] === "#";
 }
 
-/** Adds a time to a record without decoding it. Older releases ignore the addition. */
+/** Adds a time to a record without decoding it. */
 export function stamp(record: JobRecord, at: number): JobRecord {
   if (typeof record !== "string") return { ...record, at };
   if (record === "[]") return `{"settings":{},"at":${at}}`;
@@ -167,7 +155,7 @@ export function stamp(record: JobRecord, at: number): JobRecord {
 
 /**
  * Adds a failure to a record, in place of an earlier one. There it follows the job into the archive
- * and into backups, also under older releases, which ignore it.
+ * and into backups.
  */
 export function withFailure(stored: JobRecord, failure: Failure): JobRecord {
   const record = unpackRecord(stored);

@@ -20,7 +20,7 @@ export interface Limit {
 
 /**
  * One limit's state: its expiry time, then algorithm-specific numbers. A string would be cheaper,
- * but older releases could not read it.
+ * but 0.4.0 could not read it.
  */
 type Count = [endsAt: number, ...others: number[]];
 
@@ -31,7 +31,7 @@ export type Counts = Record<string, Count>;
 export interface LimitCall {
   readonly points: number;
   readonly limits: readonly Limit[];
-  /** The caller accepts a packed status. Older releases neither set nor honour this. */
+  /** The caller accepts a packed status. */
   readonly brief?: true;
 }
 

@@ -20,7 +20,7 @@ export type StoreCommitResult<Results extends unknown[] = unknown[]> =
       readonly ok: false;
       /**
        * The index of a step that failed, from 0. If several would fail, it is any of them. It is not
-       * enumerable, so the result equals `{ ok: false }`. Leaders before 0.4.0 do not report it.
+       * enumerable, so the result equals `{ ok: false }`.
        */
       readonly step?: number | undefined;
     };

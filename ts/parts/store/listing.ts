@@ -29,7 +29,7 @@ export type BuildIndex = () => Promise<unknown>;
 
 /**
  * Lists, counts and clears a store. The first valid call that needs the key order makes its keyspace
- * ordered, so a store without such calls pays nothing for an index and stays usable with older nodes.
+ * ordered, so a store without such calls pays nothing for an index.
  */
 export class StoreListing {
   private readonly keyspace: StoreKeyspace;

@@ -338,7 +338,6 @@ export class Store<Value = unknown> implements AsyncDisposable {
    *   `values: false` lists only the keys.
    * @returns The entries, and a cursor unless this is the last page.
    * @throws `INVALID_OPTION`, `INVALID_KEY` or `INVALID_CURSOR` for an invalid argument.
-   * @throws `UPGRADE_REQUIRED` if a member runs a release without listing.
    * @example
    * ```ts
    * const { entries, cursor } = await store.list({ prefix: ["orders"], reverse: true, limit: 20 });
@@ -393,7 +392,7 @@ export class Store<Value = unknown> implements AsyncDisposable {
    *
    * @param options - The prefix or range, and the options of `get`. Default: all keys.
    * @returns The number of keys.
-   * @throws `UPGRADE_REQUIRED` if a member runs a release before 0.4.0, or as `list`.
+   * @throws The errors of `list`.
    * @example
    * ```ts
    * const users = await store.count({ prefix: ["users"] });

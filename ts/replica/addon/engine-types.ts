@@ -26,8 +26,6 @@ export interface EngineOptions {
   readonly memory: number;
   /** A data directory with a different cluster name is rejected. */
   readonly clusterName: string;
-  /** The spelling of `clusterName` to store and send, if it differs. */
-  readonly literalClusterName?: string;
   /** Milliseconds between a leader's heartbeats. */
   readonly heartbeatInterval: number;
   /** Milliseconds without a heartbeat before a follower starts an election. */

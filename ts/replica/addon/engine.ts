@@ -58,8 +58,7 @@ export async function openEngine(
   }
   const { NativeEngine: Native } = loadBinding();
   const delivery = new EventDelivery(onEvents);
-  const { dataDir, durability, heartbeatInterval, electionTimeout } = options;
-  const clusterName = options.literalClusterName ?? options.clusterName;
+  const { dataDir, clusterName, durability, heartbeatInterval, electionTimeout } = options;
   const { logLevel, memory: memoryBytes } = options;
   const native = await callNativeAsync(() =>
     Native.open(

@@ -100,8 +100,8 @@ export function secretsFromEnvironment(environment: Environment): Secrets | unde
   const text = readVariable(environment, name);
   if (text === undefined) return undefined;
   const split = (list: string) => list.split(",").map((part) => part.trim());
-  // Earlier releases took quotes for part of the secret. Accepting both spellings keeps such peers
-  // connected during a rolling upgrade.
+  // 0.4.0 presents the spelling with quotes. Accepting both keeps such peers connected during a
+  // rolling upgrade.
   const literal = split(environment[name] ?? "");
   const unquoted = split(text)
     .filter((one) => one.length >= SECRET_LENGTH_MIN && !literal.includes(one))

@@ -29,7 +29,7 @@ export interface Certificate {
 /** A native sender's certificate, which only the engine decodes. */
 export interface EncodedCertificate {
   readonly encoded: Uint8Array;
-  /** The sender's clock, which governs TTLs and alarms. Older releases omit it. */
+  /** The sender's clock, which governs TTLs and alarms. A handoff from before 0.3.0 may lack it. */
   readonly time?: number;
 }
 
@@ -188,7 +188,7 @@ export type ShardRead =
  * Reads entries of the range being transferred, in hash order. `isForKept` means that a legacy
  * sender must encode them for a native receiver.
  */
-export interface ChunkRead extends CopyRead {
+export interface ChunkRead extends WithCopyProgress {
   readonly type: "chunk";
   readonly transfer: number;
   readonly cursor: number;
@@ -197,17 +197,12 @@ export interface ChunkRead extends CopyRead {
 }
 
 /** Like `ChunkRead`, for entries changed after a watermark. */
-export interface ChangesRead extends CopyRead {
+export interface ChangesRead extends WithCopyProgress {
   readonly type: "changes";
   readonly transfer: number;
   readonly after: number;
   readonly bytes: number;
   readonly isForKept?: boolean;
-}
-
-interface CopyRead extends WithCopyProgress {
-  /** Always sent: a base-level leader spools large values only if it is set. */
-  readonly acceptsSpooled?: true;
 }
 
 /** Legacy shards ignore `trail`. */
@@ -226,7 +221,7 @@ export interface FeedSelection {
   readonly bytes: number;
   /** Items with these hashes may also omit their values. */
   readonly unwanted?: Uint32Array | undefined;
-  /** Changes of keys outside these ranges may be left out. Older leaders ignore it. */
+  /** Changes of keys outside these ranges may be left out. */
   readonly ranges?: readonly KeyBounds[] | undefined;
   /** The node to notify of the next log entry. */
   readonly waiting?: number;
@@ -237,7 +232,7 @@ export interface PresentRead {
   readonly type: "present";
   readonly from: number;
   readonly maxBytes: number;
-  /** Keys outside these bounds may be left out. Older leaders ignore it. */
+  /** Keys outside these bounds may be left out. */
   readonly within?: KeyBounds | undefined;
 }
 

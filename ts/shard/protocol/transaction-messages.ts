@@ -144,7 +144,6 @@ export type TransactionReply =
       readonly type: "failed";
       readonly answer: PackedAnswer;
       readonly drafts?: readonly DraftReply[];
-      /** Older leaders omit it. */
       readonly culprit?: Culprit;
     }
   /** The request is invalid, too large or unsupported. */
