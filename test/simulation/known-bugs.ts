@@ -276,7 +276,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     seed: 1,
   },
   {
-    name: "a leader serves reads before applying the committed entries that it has shown",
+    name: "a legacy leader serves reads before applying the committed entries that it has shown",
     inject: () => patch(Replica.prototype, "expose", () => () => undefined),
     violation: /missed .*, which was acknowledged/,
     tasks: ["listings"],
@@ -302,8 +302,8 @@ const COMMAND_LOG_BUGS: readonly KnownBug[] = [
   {
     name: "a leader serves reads before applying all committed entries",
     inject: () => patch(Leases.prototype, "missing", () => () => 0),
-    violation: /missed /,
-    seed: 1,
+    violation: /a query of +missed/,
+    seed: 2,
   },
 ];
 

@@ -35,7 +35,7 @@ import {
 import { changePolicies, FEW } from "./policies.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { BackgroundTasks } from "./tasks/all.ts";
-import { hasLegacyGroup, TRANSIENT_GROUP } from "./tasks/transient-group.ts";
+import { TRANSIENT_GROUP } from "./tasks/transient-group.ts";
 import { type Owner, VirtualTime } from "./virtual-time.ts";
 import { AlarmWorkload } from "./workloads/alarms.ts";
 import { BulkWorkload } from "./workloads/bulk.ts";
@@ -78,7 +78,7 @@ interface SimulatedNode {
 /** Runs a seed. @throws the violated invariant, with the end of the trace */
 export async function simulate(seed: number, options: RunOptions = {}): Promise<Summary> {
   const simulation = new Simulation(seed, options);
-  setLegacyGroups(hasLegacyGroup(seed), TRANSIENT_GROUP);
+  setLegacyGroups(simulation.tasks.hasLegacyGroup, TRANSIENT_GROUP);
   const uncrowd = seed % 3 === 0 ? holdBatches() : undefined;
   const unfill = seed % 4 === 0 ? fillHeaps() : undefined;
   const unclog = seed % 7 === 6 ? fillLogs() : undefined;
@@ -117,7 +117,7 @@ class Simulation {
   private readonly randomWorkload: RandomWorkload;
   private readonly watchClient: WatchClient;
   private readonly callers: Callers;
-  private readonly tasks: BackgroundTasks;
+  readonly tasks: BackgroundTasks;
   /** `null` in runs without hooks. */
   private readonly told: HookChecker | null;
   private readonly nodes: SimulatedNode[] = [];

@@ -23,12 +23,7 @@ import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
 import { staleLeaderTask } from "./stale-leaders.ts";
 import { TransactionTasks } from "./transactions.ts";
-import {
-  guestsModule,
-  hasLegacyGroup,
-  TRANSIENT_GROUP,
-  TransientGroup,
-} from "./transient-group.ts";
+import { guestsModule, TRANSIENT_GROUP, TransientGroup } from "./transient-group.ts";
 import { TRANSIENT_KEYSPACE, TransientKeyspace } from "./transient-keyspace.ts";
 import { type Program, Workers } from "./workers.ts";
 
@@ -88,7 +83,7 @@ export class BackgroundTasks {
       return found?.state === "active" ? found.id : -1;
     };
     this.groups = new Registrations(group);
-    this.group = new TransientGroup(tasks, this.groups, this.workers, hasLegacyGroup(seed));
+    this.group = new TransientGroup(tasks, this.groups, this.workers);
     const parts = [LockTasks, QueueTasks, CacheTasks, PresenceTasks];
     this.parts = parts.map((Kind) => new Kind(world.time, tasks));
     this.transactions = new TransactionTasks(world, tasks);
@@ -116,6 +111,12 @@ export class BackgroundTasks {
     this.kinds = options.tasks ?? drawn;
     this.chosen = this.kinds.flatMap((kind) => kinds[kind]);
     this.workers.areFew = this.chosen.includes(this.workers.late);
+    // A legacy group has voters only where its module is bound.
+    this.group.isLegacy = seed % 2 === 0 && !this.workers.areFew;
+  }
+
+  get hasLegacyGroup(): boolean {
+    return this.group.isLegacy;
   }
 
   /** Whether all voters of a group may lack its module for a long time. */

@@ -17,28 +17,18 @@ export const guestsModule: DataModule<Ids, string, null, null, Ids> = {
   query: (ids) => ids,
 };
 
-/** Whether a seed's group is like those of 0.1.0, whose logs hold commands. */
-export function hasLegacyGroup(seed: number): boolean {
-  return seed % 2 === 0;
-}
-
 /** Repeatedly removes and re-adds a group under the same name while it is in use. */
 export class TransientGroup {
+  /** Whether the group is like those of 0.1.0, whose logs hold commands. */
+  isLegacy = false;
   private readonly tasks: TaskRunner;
-  private readonly isLegacy: boolean;
   private readonly registrations: Registrations;
   private readonly workers: Workers;
   private count = 0;
 
-  constructor(
-    tasks: TaskRunner,
-    registrations: Registrations,
-    workers: Workers,
-    isLegacy: boolean,
-  ) {
+  constructor(tasks: TaskRunner, registrations: Registrations, workers: Workers) {
     this.workers = workers;
     this.tasks = tasks;
-    this.isLegacy = isLegacy;
     this.registrations = registrations;
   }
 
@@ -85,6 +75,13 @@ export class TransientGroup {
       id,
       site.fleet.command.bind(site.fleet, TRANSIENT_GROUP, id),
     );
+    if (this.isLegacy && this.tasks.isRunning) this.queryEverywhere();
+  }
+
+  /** A follower can acknowledge a command before the leader has applied it. */
+  private queryEverywhere(): void {
+    const query = this.task("query", 0, (site) => this.query(site));
+    for (const node of this.tasks.nodes) void this.tasks.once(query, [node]);
   }
 
   private async query({ fleet }: TaskProcess): Promise<void> {
