@@ -201,3 +201,10 @@ export function messageOf(error: unknown): string {
 export function isTransient(error: unknown): boolean {
   return error instanceof RaftKVError && error.action === "retry";
 }
+
+const UNAVAILABLE: readonly ErrorCode[] = ["NO_LEADER", "TIMEOUT", "CLOSED", "NOT_ACTIVE"];
+
+/** Whether a member failed a call because it could not serve, so that another may succeed. */
+export function isMemberUnavailable(error: unknown): boolean {
+  return error instanceof RaftKVError && UNAVAILABLE.includes(error.code);
+}

@@ -3,7 +3,8 @@
 import { decodeMessage, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
-import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
+import { Deadline, ENDED, within } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import {
   BACKUP_BATCH_BYTES,
@@ -276,10 +277,9 @@ export class BackupScans {
     const { group, shard } = this.open.get(number) ?? {};
     this.end(number);
     if (group === undefined || !isUnreadable(error)) throw error;
-    for (const deadline = new Deadline(BACKUP_FAILOVER_WAIT_MS); !deadline.isOver(); ) {
-      if (!this.host.leadOf(group).leading) throw scanEnded();
-      await pause(BACKUP_OWNER_POLL_MS);
-    }
+    const hasMoved = () => !this.host.leadOf(group).leading;
+    if (await repeatUntil(new Deadline(BACKUP_FAILOVER_WAIT_MS), BACKUP_OWNER_POLL_MS, hasMoved))
+      throw scanEnded();
     const message = `keys of ${shard} cannot be read. ${SEE_LOST_SHARD} if no other node has them`;
     throw new RaftKVError("DATA_CORRUPTED", message, { shard, cause: error });
   }

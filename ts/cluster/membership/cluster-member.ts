@@ -1,8 +1,8 @@
 /** This node's membership in its cluster. */
 
 import { messageOf, RaftKVError } from "../../base/errors.ts";
-import { Deadline, pause } from "../../base/flow/deadline.ts";
-import { ADDRESS_LENGTH_MAX, JOIN_RETRY_MS, REJOIN_WAIT_MS } from "../../base/limits.ts";
+import { pause } from "../../base/flow/deadline.ts";
+import { ADDRESS_LENGTH_MAX } from "../../base/limits.ts";
 import { VERSION } from "../../base/version.ts";
 import { withOutcome } from "../../calls/call.ts";
 import type { Caller, NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
@@ -25,7 +25,7 @@ import {
 } from "../placement/feature-level.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../placement/state.ts";
 import { AddressBook, type Addresses } from "./address-book.ts";
-import { rejoinTimeoutError } from "./announce-modules.ts";
+import { rejoinTimeoutError, retryUntilRejoined } from "./announce-modules.ts";
 import { PeerDiscovery, STATUS_CALL } from "./discovery.ts";
 import { Invitations } from "./invitations.ts";
 import {
@@ -297,12 +297,12 @@ export class ClusterMember {
 
   /** Resolves once the node has rejoined or `shouldStop` returns true. @throws `TIMEOUT` */
   async waitUntilRejoined(shouldStop = () => false): Promise<void> {
-    const deadline = new Deadline(REJOIN_WAIT_MS);
-    while (!this.joined && !shouldStop()) {
+    const isDone = await retryUntilRejoined(() => {
+      if (this.joined || shouldStop()) return true;
       this.core.checkOpen();
-      if (deadline.isOver()) throw rejoinTimeoutError();
-      await pause(JOIN_RETRY_MS, undefined);
-    }
+      return false;
+    });
+    if (!isDone) throw rejoinTimeoutError();
   }
 
   /** Updates addresses, fencing and discovery after a change in the fleet's state. */

@@ -1,6 +1,7 @@
 /** A client from `connect`: an in-memory engine that only dials, and routes calls as members do. */
 import { RaftKVError } from "../../base/errors.ts";
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import { checkOptions } from "../../base/validation.ts";
 import { DEFAULT_CALL, DEFAULT_CALL_MS, inTurn } from "../../calls/call.ts";
 import { loopbackClientSecret } from "../../cluster/membership/loopback-security.ts";
@@ -163,6 +164,6 @@ async function disconnect(core: Core): Promise<void> {
   const isBusy = () =>
     client.inFlight + lookups.waiting > 0 ||
     (reads.inFlight > 0 && deadline.spent < DEFAULT_CALL.timeout);
-  while (isBusy() && !deadline.isOver()) await pause(PENDING_CALLS_POLL_MS);
+  await repeatUntil(deadline, PENDING_CALLS_POLL_MS, () => !isBusy());
   await core.close();
 }

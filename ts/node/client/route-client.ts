@@ -1,8 +1,9 @@
 /** The client's side of routing: finds members and fetches routes from them. */
 
-import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { type ErrorCode, isMemberUnavailable, RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
-import { Deadline, ENDED, pause, withinDeadline } from "../../base/flow/deadline.ts";
+import { Deadline, ENDED, withinDeadline } from "../../base/flow/deadline.ts";
+import { retryUntil } from "../../base/flow/retry.ts";
 import { asError, type CallSettings } from "../../calls/call.ts";
 import type { AddressReply, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { forEachSeed } from "../../cluster/membership/joining.ts";
@@ -25,14 +26,6 @@ const RETRY_BACKOFF = new Backoff(25, 500);
 
 /** Errors that mean that a seed has rejected this client's configuration. */
 const REJECTIONS: ReadonlySet<ErrorCode> = new Set(["INVALID_OPTION", "CLUSTER_MISMATCH"]);
-/** Errors after which another member, or a later attempt, may succeed. */
-const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
-  "NO_LEADER",
-  "TIMEOUT",
-  "OVERLOADED",
-  "CLOSED",
-  "NOT_ACTIVE",
-]);
 
 /**
  * Keeps a client's copy of the routes current. It asks the members that it knows in rotation, so
@@ -126,17 +119,13 @@ export class RouteClient implements MetadataSource {
   }
 
   /** Repeats an idempotent operation, with jittered backoff, while members are unavailable. */
-  async retry<T>(attempt: () => Promise<T>, timeoutMs: number): Promise<T> {
-    const deadline = new Deadline(timeoutMs);
-    for (let retries = 0; ; retries++) {
-      try {
-        return await attempt();
-      } catch (error) {
-        this.core.checkOpen();
-        if (!TRANSIENT.has(asError(error).code) || deadline.isOver()) throw error;
-      }
-      await pause(RETRY_BACKOFF.delayMs(retries) * (0.5 + Math.random() / 2));
-    }
+  retry<T>(attempt: () => Promise<T>, timeoutMs: number): Promise<T> {
+    const delayMs = (retries: number) => RETRY_BACKOFF.delayMs(retries) * (0.5 + Math.random() / 2);
+    return retryUntil(new Deadline(timeoutMs), delayMs, attempt, (thrown) => {
+      this.core.checkOpen();
+      const error = asError(thrown);
+      return isMemberUnavailable(error) || error.code === "OVERLOADED";
+    });
   }
 
   private async fetchFromSeeds(): Promise<number> {

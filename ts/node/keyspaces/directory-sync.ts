@@ -1,5 +1,6 @@
 /** Brings all reachable members up to date with the directory, for changes that they enforce. */
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import type { Core } from "../core/core.ts";
 import { syncDirectoryReplica } from "./directory-commands.ts";
 import type { LocalKeyspace } from "./local-keyspace.ts";
@@ -52,9 +53,6 @@ export class DirectorySync {
     const removed = keyspace?.removedGroups ?? [];
     const isOpen = (group: number) =>
       host.replica(group) !== undefined || engine.shardSummary(group) !== null;
-    for (const deadline = new Deadline(CLOSE_WAIT_MS); removed.some(isOpen); ) {
-      if (deadline.isOver()) return;
-      await pause(CLOSE_POLL_MS);
-    }
+    await repeatUntil(new Deadline(CLOSE_WAIT_MS), CLOSE_POLL_MS, () => !removed.some(isOpen));
   }
 }

@@ -1,6 +1,6 @@
 /** The member's side of a client's `openKeyspace` and `registerKeyspace`. */
 
-import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { type ErrorCode, isMemberUnavailable, RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import { describeInput, isRecord } from "../../base/validation.ts";
@@ -26,8 +26,6 @@ import type { PolicyAdoption } from "./policy-adoption.ts";
 /** Without this limit, a single keyspace could exhaust the members despite the quota. */
 const SHARDS_MAX = 1_024;
 const TOKEN_LENGTH_MAX = 64;
-/** Errors after which another member may succeed. */
-const MEMBER_UNAVAILABLE: readonly ErrorCode[] = ["NO_LEADER", "TIMEOUT", "CLOSED", "NOT_ACTIVE"];
 
 /** The operations of `KeyspaceService` that opening needs. */
 interface Registry {
@@ -206,8 +204,7 @@ export class OpenHandler {
         await calls.call(id, request, OPEN_TIMEOUT_MS);
         return true;
       } catch (error) {
-        if (!(error instanceof RaftKVError) || !MEMBER_UNAVAILABLE.includes(error.code))
-          throw error;
+        if (!isMemberUnavailable(error)) throw error;
       }
     }
     const message = `no member that runs keyspace ${request.name} is available; retry later`;

@@ -7,6 +7,7 @@ import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import { callError, conversionError, OWN_CALL } from "../../calls/call.ts";
 import { ReadAttempts } from "../../calls/read/remote-reads.ts";
@@ -92,16 +93,18 @@ async function waitUntilConverted(
   directory: () => DirectoryState,
 ): Promise<void> {
   const since = performance.now();
-  for (const deadline = new Deadline(GROUP_WAIT_MS_MAX); !deadline.isOver(); ) {
+  const deadline = new Deadline(GROUP_WAIT_MS_MAX);
+  const isCopying = ({ lock, changedBy }: DirectoryShard) =>
+    changedBy !== "attempt" && lock !== null && directory().workflows.get(lock)?.step === "copy";
+  const isConverted = () => {
     const entry = current();
     const left = entry.shards.filter((shard) => isLegacyShard(entry, shard));
-    if (left.length === 0) return;
-    const isCopying = ({ lock, changedBy }: DirectoryShard) =>
-      changedBy !== "attempt" && lock !== null && directory().workflows.get(lock)?.step === "copy";
-    if (left.some(isCopying)) deadline.renew();
-    await pause(pollDelayMs(POLL_MS, since));
+    if (left.length === 0) return true;
     core.checkFollows();
-  }
+    if (left.some(isCopying)) deadline.renew();
+    return false;
+  };
+  if (await repeatUntil(deadline, () => pollDelayMs(POLL_MS, since), isConverted)) return;
   core.emitWarning(conversionError({ keyspace: current().name }));
 }
 
@@ -127,17 +130,14 @@ function leaderlessWarning(
 /** Waits for `minShards` while splits make progress. The keyspace also works with fewer. */
 export async function waitForMinShards(core: Core, current: () => KeyspaceEntry): Promise<void> {
   let count = 0;
-  for (
-    const deadline = new Deadline(NEXT_SHARD_WAIT_MS);
-    !deadline.isOver();
-    await pause(POLL_MS)
-  ) {
+  const deadline = new Deadline(NEXT_SHARD_WAIT_MS);
+  await repeatUntil(deadline, POLL_MS, () => {
     core.checkFollows();
     const { shards, policy } = current();
-    if (shards.length >= policy.minShards) return;
     if (shards.length > count) deadline.renew();
     count = shards.length;
-  }
+    return count >= policy.minShards;
+  });
 }
 
 /**
@@ -152,16 +152,18 @@ export async function waitUntilOnDisk(
 ): Promise<void> {
   const since = performance.now();
   let before = Number.POSITIVE_INFINITY;
-  for (const deadline = new Deadline(GROUP_WAIT_MS_MAX); !deadline.isOver(); ) {
+  const deadline = new Deadline(GROUP_WAIT_MS_MAX);
+  const isOnDisk = () => {
     const { name, shards, settings } = current();
     const coming = [...directory().workflows.values()].filter(({ keyspace }) => keyspace === name);
     const left = [...shards, ...coming].filter((it) => "inMemory" in it && it.inMemory).length;
-    if (left === 0 || settings.durability === "memory") return;
+    if (left === 0 || settings.durability === "memory") return true;
+    core.checkFollows();
     if (left < before) deadline.renew();
     before = left;
-    await pause(pollDelayMs(POLL_MS, since));
-    core.checkFollows();
-  }
+    return false;
+  };
+  if (await repeatUntil(deadline, () => pollDelayMs(POLL_MS, since), isOnDisk)) return;
   const { name: keyspace } = current();
   const message = `shards of keyspace ${keyspace} are still in memory: none of it is durable until they have moved. The move continues; repeat the call to wait for it`;
   throw new RaftKVError("TIMEOUT", message, { keyspace });

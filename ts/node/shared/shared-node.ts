@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { type AddressInfo, createServer } from "node:net";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import { asError, callError } from "../../calls/call.ts";
 import { peerTlsConfig } from "../../cluster/membership/peer-security.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
@@ -93,13 +94,17 @@ export class SharedNode implements SharedMember {
     await this.client.core.engine.listen({ ...address, ...(await peerTlsConfig(settings)) });
     this.competing = this.compete();
     const deadline = new Deadline(MEMBER_WAIT_MS);
-    for (let previous: string | undefined; view.status === undefined; await pause(FAST_POLL_MS)) {
+    let previous: string | undefined;
+    const hasAnswered = await repeatUntil(deadline, FAST_POLL_MS, () => {
+      if (view.status !== undefined) return true;
       if (cancel.aborted) throw callError("CLOSED", "not applied", {});
       if (this.startFailure !== undefined) throw this.startFailure;
       const { heartbeat } = member.record();
       if (heartbeat !== previous) deadline.renew();
       previous = heartbeat;
-      if (!deadline.isOver()) continue;
+      return false;
+    });
+    if (!hasAnswered) {
       throw new RaftKVError(
         "DATA_DIR_LOCKED",
         `the process that holds ${settings.dataDir} does not answer (${view.failure?.message ?? "timeout"}). ` +
@@ -112,23 +117,26 @@ export class SharedNode implements SharedMember {
   async announce(modules: readonly string[]): Promise<void> {
     const { view } = this;
     await this.member.bind(modules);
-    for (const deadline = new Deadline(MEMBER_WAIT_MS); ; await pause(FAST_POLL_MS)) {
+    const deadline = new Deadline(MEMBER_WAIT_MS);
+    let missing: string | undefined;
+    const areServed = await repeatUntil(deadline, FAST_POLL_MS, () => {
       this.client.core.checkOpen();
-      const missing = modules.find((module) => !view.status?.served.includes(module));
-      if (missing === undefined) return;
+      missing = modules.find((module) => !view.status?.served.includes(module));
+      if (missing === undefined) return true;
       this.client.core.feed?.outdated();
       // The member is binding it, which may have to wait for other nodes.
       if (!view.isSuspect && view.status?.bound.includes(missing)) deadline.renew();
-      if (!deadline.isOver()) continue;
-      if (view.isSuspect) throw callError("NO_LEADER", "not applied", {});
-      throw new RaftKVError(
-        "MODULE_NOT_BOUND",
-        `the process that holds ${this.settings.dataDir} has not opened ${missing}, and has others ` +
-          "that this process lacks. Open the same keyspaces and groups at startup in every " +
-          "process, with new ones last, or restart all processes together",
-        { outcome: "not applied" },
-      );
-    }
+      return false;
+    });
+    if (areServed) return;
+    if (view.isSuspect) throw callError("NO_LEADER", "not applied", {});
+    throw new RaftKVError(
+      "MODULE_NOT_BOUND",
+      `the process that holds ${this.settings.dataDir} has not opened ${missing}, and has others ` +
+        "that this process lacks. Open the same keyspaces and groups at startup in every " +
+        "process, with new ones last, or restart all processes together",
+      { outcome: "not applied" },
+    );
   }
 
   syncFleet(): Promise<void> {

@@ -1,6 +1,7 @@
 /** Connects the planner to a node. */
 
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import { FAULT_TOLERANT_VOTERS } from "../../base/limits.ts";
 import { OWN_CALL } from "../../calls/call.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
@@ -81,10 +82,8 @@ export async function joinLeaders(
   const node = firstLeader(group, directory, core.fleet) ?? creator;
   const movesNow = node !== creator && canLead(core.fleet, group, node);
   const deadline = new Deadline(FIRST_LEADER_MS_MAX);
-  const until = async (isDone: () => boolean | Promise<boolean>) => {
-    while (core.isOpen && !deadline.isOver() && !(await isDone()))
-      await pause(FIRST_LEADER_POLL_MS);
-  };
+  const until = (isDone: () => boolean | Promise<boolean>) =>
+    repeatUntil(deadline, FIRST_LEADER_POLL_MS, () => !core.isOpen || isDone());
   // A preference for a group that is not yet created takes effect only in the next balancing round.
   if (movesNow) await until(() => groupById(core.fleet, id)?.created !== false);
   await core.fleetCommand({ type: "preferLeader", name: group.name, node, spreads: true });
