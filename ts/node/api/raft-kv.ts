@@ -309,7 +309,7 @@ export class RaftKVFunctions {
   /**
    * Changes a keyspace's replica count, durability or election timeout online. Replicas are added
    * or removed in the background, one at a time. A move from memory to disk is awaited; if no shard
-   * moves for 30 s, the call resolves and emits a `warning`.
+   * moves for 30 s, the call rejects with `TIMEOUT` and the move continues.
    *
    * @param name - The keyspace's name.
    * @param options - The settings to change.
