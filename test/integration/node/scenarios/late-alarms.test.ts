@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { LeaderHook, ValuePerKey } from "../../../../ts/index.ts";
+import { AlarmDispatcher } from "../../../../ts/shard/leader/expiry/expiry.ts";
 import { HookRetryQueue } from "../../../../ts/shard/leader/hooks/retry-queue.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { scratchDirectory } from "../support/nodes.ts";
@@ -62,4 +63,40 @@ it("a restore does not fire the overdue alarm of an expired value, as it may hav
   cluster.advanceTime(3 * HOUR);
   await fleet.admin.restore(backup);
   expect(await kv.query("orders", "lamp", null)).toBeUndefined();
+});
+
+const logs: ValuePerKey<string[], number, string, null, null, string[]> = {
+  command(log = [], _size, key, entry, context) {
+    if (entry === "open" && key % 3 > 0)
+      context.alarms = { remind: context.now + HOUR, cancel: context.now + HOUR + 1 };
+    if (entry === "loop") context.alarms = { loop: context.now + HOUR };
+    return [null, 1, [...log, entry], 1];
+  },
+  query: (log) => [log, 1],
+  alarm(log, _size, _key, name, context) {
+    if (name === "loop") context.alarms = { loop: context.now - HOUR };
+    return [null, 1, [...log, name], 1];
+  },
+};
+
+it("overdue alarms fire before a command on all keys", async () => {
+  // Leaves the alarms overdue, as a scan that is behind would.
+  using _scan = vi.spyOn(AlarmDispatcher.prototype, "begin").mockReturnValue();
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const keyspace = await cluster.nodes[0]!.kv.openKeyspace("logs", logs, null, { maxShards: 1 });
+  const keys = Array.from({ length: 1_200 }, (_, key) => key);
+  await Promise.all(keys.map((key) => keyspace.command(key, "open")));
+  cluster.advanceTime(3 * HOUR);
+  expect(await keyspace.commandOnAllKeys("pay")).toBe(keys.length);
+  expect(await Promise.all(keys.map((key) => keyspace.query(key, null)))).toEqual(
+    keys.map((key) => (key % 3 > 0 ? ["open", "remind", "cancel", "pay"] : ["open", "pay"])),
+  );
+});
+
+it("an alarm that is always overdue does not starve a command on all keys", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const keyspace = await cluster.nodes[0]!.kv.openKeyspace("logs", logs, null, { maxShards: 1 });
+  await keyspace.command(0, "loop");
+  cluster.advanceTime(3 * HOUR);
+  expect(await keyspace.commandOnAllKeys("pay", { timeout: 20_000 })).toBe(1);
 });

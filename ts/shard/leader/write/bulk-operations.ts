@@ -6,7 +6,12 @@ import type { ClearCommand, ShardCommand } from "../../protocol/requests.ts";
 import { NOTHING_PLACED, type PlaceCommand } from "../../protocol/restore.ts";
 import type { Call } from "../intake/calls.ts";
 import { beingMoved } from "../read/reads.ts";
-import { type AllWithinCommand, pageOfRange, runWithin } from "./bulk-all-keys.ts";
+import {
+  type AllWithinCommand,
+  type EarlierAlarms,
+  pageOfRange,
+  runWithin,
+} from "./bulk-all-keys.ts";
 import { clearPage, denialOfClear, selectToClear } from "./bulk-clear.ts";
 import { afterBarrier, type BulkOperationsContext, isAnswered, resultOf } from "./bulk-entries.ts";
 import { place } from "./bulk-restore.ts";
@@ -19,6 +24,7 @@ interface BulkOperation {
   readonly command: BulkCommand;
   /** The progress of prefetching evicted keys into the page cache on another thread. */
   disk?: "is read" | "was read";
+  alarms?: EarlierAlarms;
 }
 
 /**
@@ -120,23 +126,26 @@ export class BulkOperations {
       return this.withPage(
         operation,
         denialOfClear(this.context, call) ?? selectToClear(this.context, command, waits),
-        (page) => clearPage(this.context, call, command, page),
+        (page) => {
+          clearPage(this.context, call, command, page);
+          return true;
+        },
       );
-    return this.withPage(operation, pageOfRange(this.context, command, waits), (page) =>
-      runWithin(this.context, call, command, page),
-    );
+    return this.withPage(operation, pageOfRange(this.context, command, waits), (page) => {
+      operation.alarms ??= { dueBy: this.context.now(), rounds: 0 };
+      return runWithin(this.context, call, command, page, operation.alarms);
+    });
   }
 
   /** Runs `work` on a page, unless it needs the disk. The operation then waits for the read. */
   private withPage<T>(
     operation: BulkOperation,
     page: MaybePromise<T | null> | Refusal,
-    work: (page: T) => void,
+    work: (page: T) => boolean,
   ): boolean {
     if (!(page instanceof Promise)) {
-      if (page === null || page instanceof Refusal)
-        this.context.settled(operation.call, (page as Refusal | null) ?? beingMoved());
-      else work(page);
+      if (page !== null && !(page instanceof Refusal)) return work(page);
+      this.context.settled(operation.call, (page as Refusal | null) ?? beingMoved());
       return true;
     }
     operation.disk = "is read";

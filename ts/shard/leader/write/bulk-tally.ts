@@ -16,9 +16,15 @@ import { discardBatch, unstorable } from "./executor.ts";
 export class BulkTally {
   /** The first failure, with the exception that only this node has. */
   firstRefusal: Refusal | null = null;
+  /** Whether the step must end before the key at this index of its page. */
+  readonly endsBefore: (at: number) => boolean;
   private changed = 0;
   private failed = 0;
   private readonly failures: KeyFailure[] = [];
+
+  constructor(endsBefore: (at: number) => boolean) {
+    this.endsBefore = endsBefore;
+  }
 
   get counts(): BulkCounts {
     return { changed: this.changed, failed: this.failed, failures: this.failures };

@@ -397,7 +397,8 @@ export class KeyQueues {
       // Only this loop can use up the shard's quota, so the first key always runs.
       const isMuch =
         bytes > BULK_ENTRY_BYTES_MAX || admission.isOverQuota || deferred.isOverAfter(done.length);
-      if (isMuch && change instanceof BulkTally && key.hash !== done.at(-1)?.hash) {
+      const mayEnd = change instanceof BulkTally && key.hash !== done.at(-1)?.hash;
+      if (mayEnd && (isMuch || (done.length > 0 && change.endsBefore(done.length)))) {
         next = key.hash;
         break;
       }
