@@ -9,7 +9,7 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import { COMMAND_REFUSAL, ROUTE_GROUP } from "../../replica/addon/frames.ts";
 import type { Refusal } from "../../replica/machine/machine.ts";
 import { isFinal } from "../../replica/machine/sessions.ts";
-import { currentStampIn, needsUpgrade } from "../../shard/protocol/refusals.ts";
+import { currentStampIn } from "../../shard/protocol/refusals.ts";
 import {
   type ClientContext,
   CONVERTING_GROUP,
@@ -282,16 +282,8 @@ export class RetryPolicy {
         this.badStamp(state, currentStampIn(refusal));
         return;
       default:
-        this.fail(state, this.errorFor(state, refusal));
+        this.fail(state, commandError(refusal, this.context.target(state.home), state.call.id));
     }
-  }
-
-  private errorFor(state: SlowRequest, refusal: Refusal): RaftKVError {
-    const target = this.context.target(state.home);
-    if (!needsUpgrade(refusal)) return commandError(refusal, target, state.call.id);
-    // The leader did not consult the session, so an earlier attempt may have been applied.
-    const outcome = outcomeOf(state);
-    return new RaftKVError("CLUSTER_MISMATCH", refusal.message, { outcome, ...target });
   }
 
   /**

@@ -63,14 +63,6 @@ export function currentStampIn({ message }: Refusal): number {
   return Number(message.slice(BAD_STAMP_PREFIX.length));
 }
 
-/** Starts the refusal by a base-level leader whose fleet still lists a node at level 0. */
-const CLIENT_WRITES_UNAVAILABLE = "clients cannot write yet";
-
-/** Whether a client's command was refused because a member runs an older release. */
-export function needsUpgrade({ code, message }: Refusal): boolean {
-  return code === "REJECTED" && message.startsWith(CLIENT_WRITES_UNAVAILABLE);
-}
-
 const KEY_LOCKED = "the key is locked by a transaction";
 
 /** The refusal for a call that would have to wait longer for a transaction. */
