@@ -36,8 +36,9 @@ export interface CallOptions {
 /** Options of one command. */
 export interface CommandOptions extends CallOptions {
   /**
-   * An idempotency key. While the shard retains it, a command with the same key and id, from any
-   * node, returns the first result instead of being applied again.
+   * An idempotency key. For at least ten minutes, a command with the same key and id, from any
+   * node, returns the first result instead of being applied again. A shard without room for a new
+   * id rejects it with `OVERLOADED`.
    */
   readonly id?: string | undefined;
 }
