@@ -232,8 +232,8 @@ export interface LeaderHook<
   /**
    * Called after a command commits.
    *
-   * @param before The previous value, if any. Without `untilDone`, it may be the same object as
-   *   `after` if the value contains a large `Map`.
+   * @param before The previous value, if any. Do not modify it or `after`. Without `untilDone`, a
+   *   value with more than 4,096 `Map` entries is lent only until the hook returns or awaits.
    * @param sizeBefore The previous size.
    * @param key The command's key.
    * @param arg The command's argument.

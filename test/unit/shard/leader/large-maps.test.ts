@@ -2,6 +2,7 @@
 import { expect, it, vi } from "vitest";
 import { objectsDecoded } from "../../../../ts/base/codec/decoder.ts";
 import type { ValuePerKey } from "../../../../ts/index.ts";
+import { HOOK_COPY_ENTRIES_MAX } from "../../../../ts/shard/leader/cache/hook-view.ts";
 import { WatchedMap } from "../../../../ts/shard/leader/cache/watched-map.ts";
 import { openNode } from "../../../integration/node/support/nodes.ts";
 import { eventually } from "../../../integration/node/support/waiting.ts";
@@ -230,5 +231,66 @@ it.each(Object.entries(MARKS))(
     // A failure restores the value from the engine.
     const calls = [false, true, false].map((fails) => keyspace.command(0, fails).catch(() => null));
     expect(await Promise.all(calls)).toEqual([unmarked(4), null, unmarked(5)]);
+  },
+);
+
+/** Joins and leaves a room of some size, and returns what the hook received for each command. */
+async function hookCalls(size: number, isInTransaction: boolean) {
+  const rooms: ValuePerKey<Map<number, object>, string, number, null, null, null> = {
+    command(room, _size, _key, member) {
+      const members = room ?? new Map(Array.from({ length: size }, (_, at) => [at, { at }]));
+      if (room !== undefined && !members.delete(member)) members.set(member, { at: member });
+      return [null, 1, members, 1];
+    },
+    query: () => [null, 1],
+  };
+  type Room = Map<number, object> | undefined;
+  const calls: { before: Room; after: Room; member: number; seen: unknown[] }[] = [];
+  const onCommandCommitted = (
+    before: Room,
+    ...[, , member, , after]: [number, string, number, null, Room, number]
+  ) => {
+    const seen = [before?.has(member), after?.has(member), before?.size, after?.size];
+    calls.push({ before, after, member, seen });
+  };
+  const { kv } = await openNode();
+  const keyspace = await kv.openKeyspace("rooms", rooms, { onCommandCommitted }, { maxShards: 1 });
+  await keyspace.command("lobby", 0);
+  const send = (member: number) =>
+    isInTransaction
+      ? kv.atomic().command(keyspace, "lobby", member).commit()
+      : keyspace.command("lobby", member);
+  const decoded = objectsDecoded();
+  for (const member of [-1, -2]) await send(member);
+  await Promise.all([-3, -1, -2, -3, 5, 5].map(send));
+  await eventually("all hook calls", () => calls.length === 9);
+  return { calls: calls.slice(1), decoded: objectsDecoded() - decoded };
+}
+
+it.each(
+  [ENTRIES, HOOK_COPY_ENTRIES_MAX - 1, 2 * HOOK_COPY_ENTRIES_MAX].flatMap((size) => [
+    [size, false] as const,
+    [size, true] as const,
+  ]),
+)(
+  "a hook sees a Map of %i before and after each command (transactions: %s)",
+  async (size, isInTransaction) => {
+    const { calls, decoded } = await hookCalls(size, isInTransaction);
+    const sizes = [0, 1, 2, 3, 2, 1, 0, -1, 0].map((added) => size + added);
+    const expected = calls.map((_, at) => {
+      const [before, after] = [sizes[at]!, sizes[at + 1]!];
+      return [after < before, after > before, before, after];
+    });
+    expect(calls.map(({ seen }) => seen)).toEqual(expected);
+    // The leader and its hook each decode the value once.
+    if (!isInTransaction) expect(decoded).toBeLessThan(3 * size);
+    if (size > ENTRIES) return;
+    const kept = calls.map(({ before, after, member }) => [
+      before?.has(member),
+      after?.has(member),
+      before?.size,
+      after?.size,
+    ]);
+    expect(kept).toEqual(expected);
   },
 );

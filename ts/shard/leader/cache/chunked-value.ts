@@ -202,8 +202,13 @@ export class ChunkedValue {
     return this.baseBytes + this.weights.sum;
   }
 
+  /** The number of entries in its chunked Maps. */
+  get entries(): number {
+    return this.maps.reduce((sum, map) => sum + map.size, 0);
+  }
+
   private get baseBytes(): number {
-    return this.maps.reduce((sum, map) => sum + ENTRY_BYTES * map.size, 0);
+    return ENTRY_BYTES * this.entries;
   }
 
   /**
@@ -242,10 +247,37 @@ export class ChunkedValue {
     });
   }
 
+  /** The value with Maps of its own. It shares their entries' objects, which no patch modifies. */
+  plainCopy(): unknown {
+    const maps = this.maps.map((map) => {
+      const copy = new Map<unknown, unknown>();
+      Map.prototype.forEach.call(map, (value, key) => copy.set(key, value));
+      return copy;
+    });
+    return readRest(this.rest, this.places, maps);
+  }
+
+  /** Like `plainCopy`, for a copy that can `follow`. Both values must only be patched afterwards. */
+  follower(): ChunkedValue {
+    const rest = this.segments().map((it, at): ValueChunk => [numberOfRest(at), it]);
+    const copy = new ChunkedValue(rest, this.size, this.stored);
+    for (const [at, map] of this.maps.entries()) {
+      const own = copy.maps[at] as WatchedMap;
+      for (const [number, key] of WatchedMap.trackingOf(map).keys)
+        WatchedMap.follow(own, number, [key, Map.prototype.get.call(map, key)]);
+    }
+    return copy;
+  }
+
+  /** The encoded parts before, between and after the Maps. */
+  private segments(): Uint8Array[] {
+    const ends = [...this.places, this.rest.length];
+    return ends.map((end, at) => this.rest.subarray(ends[at - 1] ?? 0, end));
+  }
+
   /** Applies the chunks captured by another copy of the same value. */
   follow(chunks: readonly ValueChunk[]): void {
-    const ends = [...this.places, this.rest.length];
-    const rest = ends.map((end, at) => this.rest.subarray(ends[at - 1] ?? 0, end));
+    const rest = this.segments();
     let isOther = false;
     for (const [number, content] of chunks) {
       const place = Math.floor(number / NUMBERS);

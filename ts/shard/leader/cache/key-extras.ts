@@ -6,6 +6,7 @@ import { ShardEntry } from "../../protocol/entry.ts";
 import type { AwaitedRetries, BatchIndex } from "../write/ordering.ts";
 import type { ChunkedValue } from "./chunked-value.ts";
 import type { Committed } from "./committed.ts";
+import type { HookView } from "./hook-view.ts";
 
 /** A TTL extension caused by a query. */
 interface TtlExtension {
@@ -30,7 +31,7 @@ class KeyExtras {
   ttlExtension: TtlExtension | null = null;
   isExpiring: boolean = false;
   chunked: ChunkedValue | null = null;
-  hookView: ChunkedValue | null = null;
+  hookView: HookView | null = null;
   former: Committed | null = null;
   sections: number = 1;
   hasHookEvents: boolean = false;
@@ -142,11 +143,11 @@ export class KeyWithExtras extends ShardEntry {
   }
 
   /** The copy of a chunked value that the leader hook last saw. */
-  get hookView(): ChunkedValue | null {
+  get hookView(): HookView | null {
     return this.extras.hookView;
   }
 
-  set hookView(hookView: ChunkedValue | null) {
+  set hookView(hookView: HookView | null) {
     if (hookView !== this.hookView) this.own.hookView = hookView;
   }
 

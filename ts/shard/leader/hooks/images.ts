@@ -9,7 +9,7 @@ import {
 } from "../../module/alarms.ts";
 import type { ShardObserver } from "../../module/observer.ts";
 import type { CachedKey, Savepoint } from "../cache/cached-key.ts";
-import type { ChunkedValue } from "../cache/chunked-value.ts";
+import type { HookView } from "../cache/hook-view.ts";
 import { type Call, encodedArgument, type HookImage, readArgument } from "../intake/calls.ts";
 
 /** Builds the hook image of the last command. The key's value must have been captured. */
@@ -98,18 +98,15 @@ export function hookImageBytes({ argument, before, content }: HookImage): number
   return [argument, before, ...(after ?? [])].reduce((sum, part) => sum + (part?.length ?? 0), 0);
 }
 
-/**
- * Decodes the before and after images. For a chunked value, `view` is patched in place and serves
- * as both.
- */
+/** Decodes the before and after images. Those of a chunked value come from `view`. */
 function valuesOf(
   { before, change, content }: HookImage,
-  view: ChunkedValue | null,
+  view: HookView | null,
 ): [unknown, unknown] {
-  const former = before === null ? view?.root : decodeValue(before);
+  if (content !== null && !(content instanceof Uint8Array))
+    return view?.follow(content.chunks) ?? [undefined, undefined];
+  const former = before === null ? view?.value : decodeValue(before);
   if (change === "keep" || change === "renew") return [former, former];
   if (change === "delete" || content === null) return [former, undefined];
-  if (content instanceof Uint8Array) return [former, decodeStoredValue(content)];
-  view?.follow(content.chunks);
-  return [view?.root, view?.root];
+  return [former, decodeStoredValue(content)];
 }

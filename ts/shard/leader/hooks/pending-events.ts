@@ -15,6 +15,7 @@ import { readAmount, readLong, readSized } from "../../format/fields.ts";
 import { decodeStoredValue } from "../../module/alarms.ts";
 import type { HookCall, ShardObserver } from "../../module/observer.ts";
 import { ChunkedValue } from "../cache/chunked-value.ts";
+import { HookView } from "../cache/hook-view.ts";
 
 /** Longest delay before the delivery of a hook event is recorded in the log. */
 export const HOOK_DELIVERED_MS_MAX = 500;
@@ -75,6 +76,12 @@ export function deliverPending(
   }
 }
 
+/** A chunked value and its size, as of the last decoded event. */
+interface SizedView {
+  readonly view: HookView;
+  size: number;
+}
+
 /** A page of pending events from the engine. */
 export class HookEventPage {
   /** The total number of pending events, and their approximate memory use in the engine. */
@@ -87,7 +94,7 @@ export class HookEventPage {
   /** The size of this page's events in bytes. */
   readonly length: number;
   private readonly reader: Reader;
-  private readonly views = new Map<KeyIdentity, ChunkedValue>();
+  private readonly views = new Map<KeyIdentity, SizedView>();
 
   /** `null`: there is no such shard. */
   constructor(given: Buffer | null) {
@@ -101,8 +108,8 @@ export class HookEventPage {
   }
 
   /**
-   * Decodes the events, skipping the values of unwanted keys. The view of a chunked value is
-   * patched in place by the key's next event.
+   * Decodes the events, skipping the values of unwanted keys. Those of a chunked value come from
+   * a `HookView`.
    */
   *calls(isWanted?: (key: Key) => boolean): Generator<HookEvent, void> {
     const { reader: r } = this;
@@ -137,13 +144,14 @@ export class HookEventPage {
     r.at++;
     if (readVarint(r) === 1) {
       const size = readAmount(r);
-      views.set(identity, new ChunkedValue(readChunks(readSized(r)), size, () => []));
+      const value = new ChunkedValue(readChunks(readSized(r)), size, () => []);
+      views.set(identity, { view: new HookView(value), size });
     }
-    const view = views.get(identity) as ChunkedValue;
-    const sizeBefore = view.size;
-    view.follow(readChunks(readSized(r)));
-    view.size = readAmount(r);
-    return [view.root, sizeBefore, view.root, view.size];
+    const known = views.get(identity) as SizedView;
+    const sizeBefore = known.size;
+    const [before, after] = known.view.follow(readChunks(readSized(r)));
+    known.size = readAmount(r);
+    return [before, sizeBefore, after, known.size];
   }
 }
 

@@ -15,6 +15,7 @@ import { unreadableRefusal, WITHDRAWN } from "../../protocol/refusals.ts";
 import type { CachedKey, Savepoint } from "../cache/cached-key.ts";
 import { chunksOf } from "../cache/chunked-value.ts";
 import type { Committed } from "../cache/committed.ts";
+import { HookView } from "../cache/hook-view.ts";
 import { encodedWeight } from "../cache/weight.ts";
 import { hookImageBytes, hookImageOf } from "../hooks/images.ts";
 import { type Call, lentArgument, readArgument } from "../intake/calls.ts";
@@ -135,7 +136,7 @@ export class Executor {
       key.hasHookEvents ||= hasHookEvents;
       if (!hasHookEvents) return;
       call.hookImage = hookImageOf(key, call, before, value, size, endsBefore, alarmsBefore);
-      key.extraBytes += hookImageBytes(call.hookImage);
+      key.extraBytes += hookImageBytes(call.hookImage) + (key.hookView?.copyBytes ?? 0);
     } catch (thrown) {
       call.result = unstorable(thrown);
       // Restore these here: the rollback does not if it has no commands to rerun.
@@ -165,7 +166,10 @@ export class Executor {
   /** The hook's encoded before image, or `null` for a chunked value. */
   private beforeImage(key: CachedKey): Uint8Array | null {
     if (key.chunked === null) return encodeValue(key.value);
-    if (key.first === null) key.hookView ??= this.context.committed(key).chunked;
+    if (key.first === null && key.hookView === null) {
+      const { chunked } = this.context.committed(key);
+      key.hookView = chunked && new HookView(chunked);
+    }
     return null;
   }
 
