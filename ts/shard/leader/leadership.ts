@@ -33,6 +33,7 @@ import { type Call, encodedKey, parkedArgument, readArgument } from "./intake/ca
 import { Intake, OpenTickets } from "./intake/intake.ts";
 import { acknowledgeBelow, type Sender, Senders } from "./intake/senders.ts";
 import { beingMoved } from "./read/reads.ts";
+import { ScanExpiry } from "./read/scan-expiry.ts";
 import type { Subscriptions } from "./read/subscriptions.ts";
 import { ShardClock } from "./shard-clock.ts";
 import type { ShardContext } from "./shard-context.ts";
@@ -41,6 +42,7 @@ import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { checkHandoffLimit } from "./transfer/handoff-limit.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
 import { KeyQueues } from "./write/key-queues.ts";
+import type { ControlSection } from "./write/proposals.ts";
 
 /** The dependencies of `Leadership`. */
 export interface LeadershipContext
@@ -78,6 +80,7 @@ export class Leadership {
   readonly clock: ShardClock;
   readonly intake: Intake;
   readonly queryExpiry: QueryExpiry;
+  readonly scanExpiry: ScanExpiry;
   readonly transactions: ShardTransactions;
   private readonly context: LeadershipContext;
   private readonly queues: KeyQueues;
@@ -176,6 +179,12 @@ export class Leadership {
     });
     const { queues, bulk, clock } = this;
     this.queryExpiry = new QueryExpiry({ shard, keys, queues, bulk, clock });
+    this.scanExpiry = new ScanExpiry({
+      engine,
+      group,
+      mayBeDue: (now) => this.scanner.mayBeDue(now),
+      logTime: () => this.logAlone(() => undefined),
+    });
     this.alarms = new AlarmDispatcher({
       tick: () => this.clock.tick(),
       keys,
@@ -411,6 +420,11 @@ export class Leadership {
 
   /** Replicates a step of building the ordered index. Also resolves if it may have been lost. */
   indexKeys(): Promise<void> {
+    return this.logAlone((writer) => writer.addIndexKeys());
+  }
+
+  /** Replicates an entry with the current time. Also resolves if it may have been lost. */
+  private logAlone(write: ControlSection["write"]): Promise<void> {
     return new Promise((resolve) => {
       const onResult = () => {
         this.steps.delete(onResult);
@@ -418,7 +432,7 @@ export class Leadership {
       };
       const send = () => {
         this.clock.now();
-        this.queues.sendAlone({ call: null, write: (writer) => writer.addIndexKeys(), onResult });
+        this.queues.sendAlone({ call: null, write, onResult });
       };
       this.steps.add(onResult);
       if (this.bulk.isBlocking) this.bulk.hold(send);

@@ -12,6 +12,7 @@ import type {
 } from "../../replica/addon/engine-types.ts";
 import { readBytes, readLong } from "../../replica/addon/event-buffer.ts";
 import { EVENT_TYPE } from "../../replica/addon/frames.ts";
+import type { MaybePromise } from "../../replica/addon/pages.ts";
 import { ReplicaContext } from "../../replica/machine/context.ts";
 import {
   type Fetched,
@@ -547,11 +548,24 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const found = this.committed(key);
     if (found.value === undefined) return undefined;
     if (found.ends === 0 || found.ends > this.now) return found;
-    // A due alarm fires first and may extend the TTL, which only the leader can know.
-    if (this.leaderInfo === null) return key.dueAlarm(this.now) ? expiryPending() : undefined;
+    // Only the log's time binds the leader, where a due alarm fires first and may extend the TTL.
+    if (this.leaderInfo === null)
+      return found.ends > this.reach.time || key.dueAlarm(this.now) ? expiryPending() : undefined;
     const isOver = this.leadership.queryExpiry.expire(key);
     this.watchTurn();
     return isOver ? undefined : expiryPending();
+  }
+
+  scanAt<Page>(
+    now: number,
+    waits: boolean,
+    read: (time: number) => MaybePromise<Page>,
+  ): MaybePromise<Page | Refusal> {
+    return this.leadership.scanExpiry.read(read, {
+      now,
+      waits,
+      isLeading: this.leaderInfo !== null,
+    });
   }
 
   renewals(now: number): readonly CachedKey[] {

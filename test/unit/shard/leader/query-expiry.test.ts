@@ -31,7 +31,7 @@ async function open() {
     await work();
     advance.mockRestore();
     sweeps.advance();
-    await swept;
+    await swept.catch(({ code }) => expect(code).toBe("COMMAND_FAILED"));
     await keyspace.command(-1, "begin");
   };
   return { cluster, keyspace, whileHeld };

@@ -43,6 +43,12 @@ export interface ListedShard {
   readonly now: number;
   /** The hash below which all keys are in the ordered index. */
   readonly indexedBelow: number;
+  /** Reads a page without the keys that have expired at `now`; see `ScanExpiry`. */
+  scanAt<Page>(
+    now: number,
+    waits: boolean,
+    read: (time: number) => MaybePromise<Page>,
+  ): MaybePromise<Page | Refusal>;
   /** Runs the module's query without calling the hook or renewing a TTL. */
   answerListed(found: CommittedKey, argument: unknown): unknown;
   /**
@@ -98,8 +104,11 @@ export function readList(
   const { start, end, reverse, limit } = read;
   const [lower, upper] = [Buffer.from(read.lower, "latin1"), Buffer.from(read.upper, "latin1")];
   const { group } = shard;
-  const reading = engine.listShard(group, start, end, lower, upper, reverse, limit, now, waits);
+  const reading = shard.scanAt(now, waits, (time) =>
+    engine.listShard(group, start, end, lower, upper, reverse, limit, time, waits),
+  );
   return andThen(reading, (page) => {
+    if (page instanceof Refusal) return page;
     if (page !== null) return replyOf(shard, engine, page, read);
     return shard.indexedBelow < HASH_END ? readIndexed(shard) : notYet();
   });

@@ -388,8 +388,14 @@ function readKeys(
   now: number,
   waits: boolean,
 ): MaybePromise<KeysReply | Refusal> {
-  const read = engine.shardKeys(shard.group, from, Math.max(1, limit), now, waits);
-  return andThen(read, (page) => (page === null ? beingMoved() : keysOf(page, shard.range.end)));
+  const read = shard.scanAt(now, waits, (time) =>
+    engine.shardKeys(shard.group, from, Math.max(1, limit), time, waits),
+  );
+  const { end } = shard.range;
+  return andThen(read, (page) => {
+    if (page instanceof Refusal) return page;
+    return page === null || shard.range.end !== end ? beingMoved() : keysOf(page, end);
+  });
 }
 
 function keysOf(page: Buffer, end: number): KeysReply {

@@ -99,8 +99,12 @@ export function readCount(
   now: number,
   waits: boolean,
 ): MaybePromise<SelectedReply | IndexedReply | Refusal> {
-  const page = { limit: Math.min(read.limit, COUNTED_KEYS_MAX), countAt: now, waits };
-  return andThen(selectKeys(engine, shard.group, read, page), (found) => {
+  const limit = Math.min(read.limit, COUNTED_KEYS_MAX);
+  const reading = shard.scanAt(now, waits, (countAt) =>
+    selectKeys(engine, shard.group, read, { limit, countAt, waits }),
+  );
+  return andThen(reading, (found) => {
+    if (found instanceof Refusal) return found;
     if (found === null)
       return !isEveryKey(read) && shard.indexedBelow < HASH_END ? readIndexed(shard) : notYet();
     let { count } = found.reply;

@@ -1,0 +1,64 @@
+/** A key that a read has shown as expired stays expired, whatever the next leader's clock says. */
+import { expect, it, vi } from "vitest";
+import { type CallOptions, openStore, type Store } from "../../../../ts/index.ts";
+import { ExpiryScanner } from "../../../../ts/shard/leader/expiry/expiry.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
+import { coreOf, replicaOf } from "../../../integration/node/support/internals.ts";
+import { collect } from "../../../integration/node/support/waiting.ts";
+
+const MINUTE_MS = 60_000;
+const STALE: CallOptions = { consistency: "stale" };
+
+const open = ({ kv }: TestNode) =>
+  openStore({ kv, policy: { maxShards: 1 }, ordered: true, localReads: false });
+
+/** Steps the clock of one node. */
+function setClock(node: TestNode, aheadMs: number): void {
+  const { engine } = coreOf(node);
+  const { groupTime } = engine;
+  engine.timeOfDay = () => Date.now() + aheadMs;
+  engine.groupTime = (group) => Math.max(groupTime(group), engine.timeOfDay());
+}
+
+/** Keeps the scanner from deleting the key, which on a large shard it would not reach in time. */
+function stallScanner() {
+  return vi
+    .spyOn(ExpiryScanner.prototype as unknown as { poll(): Promise<void> }, "poll")
+    .mockResolvedValue();
+}
+
+const SCANS: Record<string, (store: Store) => Promise<number>> = {
+  keys: async (store) => (await collect(store.keys())).length,
+  count: (store) => store.count(),
+  list: async (store) => (await store.list()).entries.length,
+};
+
+it.each(Object.keys(SCANS))("%s commits the time at which it omits a key", async (scan) => {
+  using _ = stallScanner();
+  await using cluster = await createTestCluster({ start: open });
+  await cluster.settled();
+  const leader = await cluster.leaderOf("store_0");
+  const store = await open(leader);
+  await store.set("code", 1234, { ttl: MINUTE_MS });
+  const { applied } = replicaOf(leader, "store_0");
+  expect(await SCANS[scan]!(store)).toBe(1);
+  expect(replicaOf(leader, "store_0").applied).toBe(applied);
+
+  setClock(leader, 2 * MINUTE_MS);
+  expect(await SCANS[scan]!(store)).toBe(0);
+  await cluster.kill(leader);
+  const survivor = await open(cluster.nodes.find((node) => node !== leader)!);
+  expect(await survivor.get("code", { retry: 20 })).toBeUndefined();
+});
+
+it("a follower's fast clock does not hide a key from stale reads", async () => {
+  await using cluster = await createTestCluster({ start: open });
+  await cluster.settled();
+  const leader = await cluster.leaderOf("store_0");
+  const follower = cluster.nodes.find((node) => node !== leader)!;
+  const store = await open(follower);
+  await store.set("code", 1234, { ttl: MINUTE_MS });
+  await vi.waitUntil(() => store.get("code", STALE), MINUTE_MS);
+  setClock(follower, 2 * MINUTE_MS);
+  expect([await store.get("code", STALE), await store.count(STALE)]).toEqual([1234, 1]);
+});
