@@ -5,6 +5,7 @@ import type { LeaderOffload } from "../../cluster/health/leader-offload.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
 import type { LedShard, LoadReporterPorts } from "../../cluster/planner/load-reporter.ts";
 import { machineId, SpareCores } from "../../cluster/planner/spare-cores.ts";
+import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 
 /** The measurements of this node's threads, shards and machine. */
@@ -43,7 +44,8 @@ function takeShards({ host, engine }: NodeContext): LedShard[] {
     // During a transfer, the bytes include a range that the shard does not own.
     if (info?.status !== "serving") continue;
     const { start, end, keys, bytes } = info;
-    led.push({ keyspace: machine.keyspace, group, start, end, keys, bytes, ...work });
+    const keyBytes = bytes > shardBytesMax(0) ? engine.dominantKeyBytes(group) : 0;
+    led.push({ keyspace: machine.keyspace, group, start, end, keys, bytes, keyBytes, ...work });
   }
   return led;
 }
