@@ -154,6 +154,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     ...(ports.hasDirectory && fullestShardOf(ports.directory(), found.reports)),
     transfers: ports.hasDirectory ? transferViews(ports.directory()) : [],
     decisions: ports.hasDirectory ? decisionViews(ports.directory()) : [],
+    busyShards: [...found.reports.values()].flatMap((report) => report?.busyShards ?? []),
     schedules,
     hookCallsWaiting: hookCallsIn(found.reports),
     ...(transactions && { transactions }),

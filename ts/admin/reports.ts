@@ -15,7 +15,7 @@ import { catchUpProblems, lagProblems } from "./diagnostics/lag.ts";
 import { lockProblems } from "./diagnostics/transactions.ts";
 import { addCounts, type CallCounts, totalOf } from "./traffic/counts.ts";
 import type { ClientRegistry, ClientsReport } from "./traffic/registry.ts";
-import type { TransactionsView } from "./types.ts";
+import type { BusyShardView, TransactionsView } from "./types.ts";
 
 /** Timeout for computing a replica's checksum on request. */
 const VERIFY_CALL_MS = 20_000;
@@ -69,6 +69,8 @@ export interface NodeReport {
   readonly shardBytes: ReadonlyMap<number, number>;
   readonly host: string;
   readonly traffic: TrafficReport;
+  /** Empty unless it leads the directory. 0.4.0 omits this. */
+  readonly busyShards?: readonly BusyShardView[];
 }
 
 /** Reports by node ID; `undefined` for a node that did not respond. */
@@ -126,6 +128,8 @@ export interface ReportsContext {
 
 /** Serves this node's reports on leadership, resources and replication, and fetches its peers'. */
 export class NodeReports {
+  /** Asks the planner, once this node has opened the directory. */
+  busyShards: () => readonly BusyShardView[] = () => [];
   private readonly context: ReportsContext;
   private readonly hosts = new Map<number, string>();
 
@@ -275,6 +279,7 @@ export class NodeReports {
       transactions,
       indexedBelow,
       shardBytes,
+      busyShards: this.busyShards(),
       host: hostname(),
       traffic: { ...this.counters(), clients: this.context.clients.report() },
       isCatchingUp: statistics.groupsCatchingUp > statistics.groupsStranded,

@@ -62,6 +62,8 @@ export interface StatusView {
   readonly transfers: readonly TransferView[];
   /** The automatic policy's latest changes, oldest first. */
   readonly decisions: readonly DecisionView[];
+  /** Up to ten full or busy shards that stay as they are, and why. 0.4.0 omits them. */
+  readonly busyShards?: readonly BusyShardView[];
   /** Failing schedules are application errors and do not affect `healthy`. */
   readonly schedules: SchedulesView;
   /** Pending calls of retried hooks, by keyspace or group. Zero counts are omitted. */
@@ -263,6 +265,14 @@ export interface DecisionView {
   readonly kind: "split" | "merge" | "move";
   /** What changed, and the measurements that caused it. */
   readonly text: string;
+}
+
+/** A shard that is above its policy's limit or keeps its leader busy, and that no change helps. */
+export interface BusyShardView {
+  readonly keyspace: string;
+  readonly shard: string;
+  /** What was measured, and what prevents a split or a leader move. */
+  readonly reason: string;
 }
 
 /** A shard's range, members and statistics. */

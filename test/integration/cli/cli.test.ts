@@ -123,6 +123,19 @@ describe("on a node", () => {
     expect(shards.output).toMatch(new RegExp(`store_0 .* ${stored}$`, "m"));
   });
 
+  test("status and the dashboard say why a full shard does not split", async () => {
+    const { node, run } = await openNode();
+    await node.kv.setKeyspacePolicy("counts", { maxShards: 1, maxKeysPerShard: 10 });
+    const reason = "it is above a threshold of its policy, but the keyspace has its maxShards (1)";
+    const { address } = await node.fleet.dashboard({ port: 0 });
+    await waitForView(address, ({ busyShards }) => busyShards?.[0]?.reason === reason);
+    const { busyShards } = await node.fleet.admin.status();
+    expect(busyShards).toEqual([{ keyspace: "counts", shard: "counts_0", reason }]);
+    const { output, code } = await run("status");
+    expect(output).toContain(`= counts_0 stays as it is: ${reason}\n`);
+    expect(code).toBe(0);
+  });
+
   test("schedules are listed and appear in status", async () => {
     const { node, run } = await openNode();
     const jobs = await node.kv.openSchedules("jobs");

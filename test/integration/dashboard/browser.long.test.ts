@@ -165,6 +165,9 @@ describe("in Chromium", () => {
     await page.goto(`${url}#/keyspaces/other`);
     await waitForText(page, "#keyspace-title", /^other$/);
     expect(await page.isVisible("#decisions-box")).toBe(false);
+    await node.kv.setKeyspacePolicy("other", { maxShards: 1, maxKeysPerShard: 1 });
+    for (const key of [1, 2]) await node.kv.command("other", key, { set: key });
+    await waitForText(page, "#busy-shards", /^other_0 stays as it is: .*maxShards \(1\)\.$/);
     expect(errors).toEqual([]);
   });
 

@@ -189,6 +189,8 @@ export interface NodeState {
   readonly warnings: readonly string[];
   /** As in `status`. The view lists them among its events. */
   readonly decisions?: readonly { readonly at: string; readonly text: string }[];
+  /** As in `status`. 0.4.0 omits them. */
+  readonly busyShards?: readonly Readonly<Record<"keyspace" | "shard" | "reason", string>>[];
   readonly nodes: readonly NodeSummary[];
   /** The serving node's memory and disk bytes and cache hit ratio. */
   readonly storage: {

@@ -7,6 +7,7 @@ import type { FleetState } from "../placement/state.ts";
 import type { Cancel, WorkflowPorts } from "../resharding/ports.ts";
 import type { Action } from "./action.ts";
 import { admit, type Conditions } from "./admission.ts";
+import { type BusyShard, busyShards } from "./busy-shards.ts";
 import {
   automaticKeyspaces,
   BUSY,
@@ -117,6 +118,13 @@ export class Planner {
   stop(): void {
     this.isRunning = false;
     for (const cancel of this.timers.values()) cancel();
+  }
+
+  /** Why full or busy shards stay as they are, by the latest measurements. */
+  busyShards(): BusyShard[] {
+    const state = this.ports.directory();
+    const wasMoved = ({ entry }: Shard) => this.moveHolds.has(entry.name, this.intervals);
+    return busyShards(clusterLoad(this.rounds, state, this.ports.fleet()), state, wasMoved);
   }
 
   private after(timer: Timer, delay: number, task: () => Promise<void>): void {

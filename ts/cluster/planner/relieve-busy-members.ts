@@ -13,7 +13,7 @@ import {
 } from "./cluster-load.ts";
 import type { IsHeld } from "./holds.ts";
 import { MERGE_CPU } from "./merge-thresholds.ts";
-import { gainsFromSplit } from "./split-thresholds.ts";
+import { gainsFromSplit, obstacleToLoadSplit } from "./split-thresholds.ts";
 
 /** The most of that gap that may move, so that the two do not swap roles. */
 const GAP_SHARE_MAX = 0.7;
@@ -57,6 +57,30 @@ function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsH
   const idle = shards.filter((shard) => shard.cpu === 0 && !isHeld(shard));
   if (moved > 0 && moving.length + idle.length === shards.length) moving.push(...idle);
   return moving.map((shard) => ({ kind: "move", shard, to, reason: why }));
+}
+
+/** The shards that take a notable part of a member that has been busy throughout, busiest first. */
+export function overloading({ members, shards }: ClusterLoad): [Shard, Member][] {
+  return shards
+    .filter(({ isSettled, cpu }) => isSettled && cpu >= MERGE_CPU)
+    .sort((a, b) => b.cpu - a.cpu)
+    .flatMap((shard) => {
+      const leader = members.get(shard.leader);
+      return leader !== undefined && leader.least >= BUSY ? [[shard, leader]] : [];
+    });
+}
+
+/** Why `relief` leaves such a shard with its leader. */
+export function obstacleToRelief(shard: Shard, from: Member, isHeld: IsHeld): string {
+  const { transferees } = shard;
+  if (shard.isPinned) return "transferLeader chose its leader, or its members are changing";
+  if (shard.isLocal) return "that process makes most calls itself, and forwarding would cost more";
+  if (transferees.length === 0) return "no other healthy member has a replica and its module";
+  if (transferees.every(({ isSaturated }) => isSaturated))
+    return "the other members' machines or CPU quotas have too little CPU to spare";
+  if (!transferees.some((to) => canRelieve(from, to))) return "no other member has much less to do";
+  if (isHeld(shard)) return "its leader has moved recently";
+  return obstacleToLoadSplit(shard) ?? "moving it would not even out the load";
 }
 
 function canRelieve(from: Member, to: Member): boolean {

@@ -116,6 +116,7 @@ export class KeyspaceService extends KeyspaceAccess {
     };
     keyspaces.onDirectoryLeader = (leading) => service.lead(leading);
     keyspaces.onShardApplied = (shard, name) => service.thresholdChecks.add(shard, name);
+    core.reports.busyShards = () => service.planner?.busyShards() ?? [];
     service.lead(replica.leading);
     service.reporter.start();
     await service.hosted.bindAll();

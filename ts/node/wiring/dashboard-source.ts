@@ -102,6 +102,7 @@ class NodeDashboardView implements DashboardNode {
       groups: [...groups].sort((a, b) => rank(a) - rank(b)).slice(0, DASHBOARD_GROUPS_MAX),
       ...keyspacesOf(keyspaces, groups, reports),
       decisions: status.decisions ?? [],
+      busyShards: status.busyShards ?? [],
       loadInterval: core.settings.statsCollectionInterval,
       queues: this.jobRates.summarize(readings),
       clients: status.clients,

@@ -38,6 +38,24 @@ test("a shard splits by its stored bytes, merges when they are gone, and status 
   for (const key of keys.slice(0, 10)) expect(await keyspace.query(key, "get")).toEqual(value);
 });
 
+test("a shard that one large value fills is not split, and status says why", async () => {
+  const node = await openNode({ ...QUICK, dataDir: scratchDirectory(), memory: "64 MiB" });
+  const keyspace = await node.kv.openKeyspace("kv", {
+    command: (_value: unknown, _size: number, _key: string, bytes: number) =>
+      [null, 1, Buffer.alloc(bytes), 1] as const,
+    query: () => [null, 1] as const,
+  });
+  await keyspace.command("large", 30 * 2 ** 20, { timeout: 10_000 });
+  for (let at = 0; at < 5; at++)
+    await keyspace.command(`small ${at}`, 2 ** 20, { timeout: 10_000 });
+  await eventually("the reason", async () => {
+    const { busyShards = [] } = await node.fleet.admin.status();
+    return busyShards.some(({ reason }) => /^it stores 3\d MiB, but one key has 3\d/.test(reason));
+  });
+  expect(await keyspace.shards()).toHaveLength(1);
+  expect((await node.fleet.admin.status()).decisions).toEqual([]);
+});
+
 test("a leader times commands and queries, and finds a hot key", async () => {
   const node = await openNode({ statsCollectionInterval: 3_600_000 });
   const keyspace = await node.kv.openKeyspace("kv", counterModule);

@@ -59,7 +59,7 @@ export class Cluster {
   /** The share of the offered load that is served. Callers wait for the slowest shard. */
   served = 1;
   private readonly timers = new Timers();
-  private planner: Planner | undefined;
+  planner: Planner | undefined;
 
   constructor(count = 3) {
     const ids = Array.from({ length: count }, (_, at) => at + 1);

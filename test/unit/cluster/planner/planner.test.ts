@@ -9,6 +9,7 @@ import { Cluster, type Demand, MIB } from "./model.ts";
 const [AGES, A_WHILE] = [1_500, 200];
 
 const distinct = (cluster: Cluster) => new Set(cluster.leaders()).size;
+const reasons = (cluster: Cluster) => cluster.planner!.busyShards().map(({ reason }) => reason);
 const count = (kinds: string[], kind: string) => kinds.filter((it) => it === kind).length;
 
 function clusterWith(demand: Demand, nodes = 3): Cluster {
@@ -32,6 +33,7 @@ describe("stored bytes", () => {
     demand.bytes = 1_000 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual(["split", "split", "split"]);
     expect(cluster.leaders()).toEqual([1, 1, 1, 1]);
+    expect(reasons(cluster)).toEqual([]);
     expect(cluster.decisions[0]?.text).toBe(
       "split k_0: it stored 1000 MiB, above the limit of 256 MiB",
     );
@@ -49,6 +51,7 @@ describe("stored bytes", () => {
     cluster.open("k", demand, { ...AUTOMATIC_POLICY, minShards: 2, maxShards: 3 });
     await cluster.run(A_WHILE);
     expect(cluster.leaders()).toHaveLength(3);
+    expect(reasons(cluster)[0]).toBe("it stores 1000 MiB, but the keyspace has its maxShards (3)");
     demand.bytes = 0;
     expect(await cluster.run(A_WHILE)).toEqual(["merge"]);
   });
@@ -57,6 +60,9 @@ describe("stored bytes", () => {
     const demand = { bytes: 100 * MIB, largeKey: 300 * MIB };
     const cluster = clusterWith(demand);
     expect(await cluster.run(A_WHILE)).toEqual([]);
+    expect(reasons(cluster)).toEqual([
+      "it stores 400 MiB, but one key has 300 MiB of that, and a key cannot be divided",
+    ]);
     demand.bytes = 200 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual(["split"]);
   });
@@ -128,18 +134,28 @@ describe("CPU time", () => {
     }
   });
 
-  test.each<[string, () => Cluster]>([
-    ["on one member", () => clusterWith({ module: 5 }, 1)],
-    ["for a single hot key", () => clusterWith({ hotKey: 5, module: 0.1 })],
+  test.each<[string, () => Cluster, string]>([
+    ["on one member", () => clusterWith({ module: 5 }, 1), "no other healthy member"],
+    [
+      "for a single hot key",
+      () => clusterWith({ hotKey: 5, module: 0.1 }),
+      "one key causes most of the load",
+    ],
     [
       "for cheap calls of the leader's own process",
       () => clusterWith({ overhead: 2, isLocal: true }),
+      "makes most calls itself",
     ],
-    ["on a saturated machine", () => onOneMachine(clusterWith({ overhead: 3, engine: 3 }), 2)],
-  ])("nothing changes %s", async (_, create) => {
+    [
+      "on a saturated machine",
+      () => onOneMachine(clusterWith({ overhead: 3, engine: 3 }), 2),
+      "too little CPU to spare",
+    ],
+  ])("nothing changes %s", async (_, create, why) => {
     const cluster = create();
     expect(await cluster.run(A_WHILE)).toEqual([]);
     expect(cluster.served).toBeLessThan(1);
+    expect(reasons(cluster)).toEqual([expect.stringContaining(why)]);
   });
 
   test.each([{ application: 0.8 }, { capacity: 0.1 }, { isUnfit: true }, { isDown: true }])(
@@ -268,6 +284,10 @@ describe("leaders", () => {
     cluster.lead("k_0", 1, "operator");
     cluster.node(1).application = 0.9;
     expect(await cluster.run(A_WHILE)).toEqual([]);
+    cluster.demands.set("k", { module: 1 });
+    cluster.node(1).application = 0;
+    expect(await cluster.run(A_WHILE)).toEqual([]);
+    expect(reasons(cluster)).toEqual([expect.stringContaining("transferLeader chose its leader")]);
   });
 });
 

@@ -5,7 +5,7 @@ import { moment, policyText, withHosts } from "./format.ts";
 
 type Decision = NonNullable<KeyspaceSummary["decisions"]>[number];
 
-/** Shows when shards split, and the reasons for the automatic policy's changes, newest first. */
+/** Shows when shards split, why busy ones do not, and the automatic policy's latest changes. */
 export class Policy {
   private readonly decisions = new KeyedList<Decision, ReturnType<typeof decisionPart>>(
     byId("decisions"),
@@ -16,7 +16,10 @@ export class Policy {
     makeScrollable(byId("decisions-box"), "Latest changes of the automatic policy");
   }
 
-  update({ policy, decisions = [] }: KeyspaceSummary, view: View): void {
+  update({ name, policy, decisions = [] }: KeyspaceSummary, view: View): void {
+    const busy = (view.busyShards ?? []).filter(({ keyspace }) => keyspace === name);
+    const reasons = busy.map(({ shard, reason }) => `${shard} stays as it is: ${reason}.`);
+    setText(byId("busy-shards"), withHosts(reasons.join(" "), view));
     const rule = policyText(policy, view.loadInterval);
     setText(byId("policy"), decisions.length === 0 ? rule : `${rule} Latest automatic changes:`);
     byId("decisions-box").hidden = decisions.length === 0;

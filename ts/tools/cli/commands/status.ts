@@ -83,6 +83,9 @@ export const status: CliCommand = {
       const text = `~ ordered index of ${keyspace}: ${Math.floor(100 * progress)} %`;
       screen.line(screen.paint(text, "yellow"));
     }
+    for (const { shard, reason } of view.busyShards ?? []) {
+      screen.line(screen.paint(`= ${shard} stays as it is: ${reason}`, "yellow"));
+    }
     printClients(screen, view.clients);
     for (const { at, text } of view.decisions) {
       screen.line(screen.paint(`${at.slice(0, 19)}Z `, "dim"), text);
