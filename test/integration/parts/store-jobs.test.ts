@@ -5,7 +5,7 @@ import { openStore } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { FOUR_SHARDS, range } from "../node/listing/support.ts";
 import { openNode } from "../node/support/nodes.ts";
-import { eventually } from "../node/support/waiting.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
 
 it("adds a job exactly if the transaction commits, on the store's own node", async () => {
   await using store = await openStore({ dataDir: ":memory:" });
@@ -69,8 +69,16 @@ it("gives an id to the job that was committed first", async () => {
     await enqueue("first", c).commit();
     await preparedEarlier.commit();
   }
+  // As from a producer whose clock is behind, this job has the earlier key.
+  const withEarlierKey = other.addCommand("later", { id: "d" });
+  await enqueue("first", "d").commit();
+  await sleep(2);
+  await store.kv
+    .atomic()
+    .command(...withEarlierKey)
+    .commit();
   const { jobs } = await mails.list("waiting");
-  expect(jobs.map(({ data }) => data)).toEqual(range(0, 30).map(() => "first"));
+  expect(jobs.map(({ data }) => data)).toEqual(range(0, 31).map(() => "first"));
 });
 
 it("counts each job once while it moves from its transaction into the queue", async () => {

@@ -38,10 +38,13 @@ export function enqueueCommand(args: ArrayLike<unknown>): AddJobCommand {
   return queue.addCommand(data, options);
 }
 
-/** Like `enqueueCommand`, but returns a function that prepares another job each time. */
+/**
+ * Like `enqueueCommand`, but returns a function that prepares another job for each commit. Jobs are
+ * ordered by when they were prepared, so the first call only validates.
+ */
 export function enqueueCommands(args: readonly unknown[]): () => AddJobCommand {
-  const unused = [enqueueCommand(args)];
+  enqueueCommand(args);
   const [queue, data, options] = args as [Queue, unknown, JobOptions?];
   const copies = copyValue([data, { ...options }]);
-  return () => unused.pop() ?? enqueueCommand([queue, ...copies]);
+  return () => enqueueCommand([queue, ...copies]);
 }

@@ -62,7 +62,9 @@ export class Inbox {
     if (options !== undefined) newJob(undefined, options);
     const job = this.connection.newJob(data, { ...options, id: options?.id ?? random });
     const [record, , delay] = unpackJob(job);
-    const key: InboxKey = ["inbox", Date.now(), this.sequence++, random, bytesOf(record), delay];
+    // Microseconds also order the jobs of a process's other handles.
+    this.sequence = Math.max(this.sequence + 1, Math.floor(performance.now() * 1000));
+    const key: InboxKey = ["inbox", Date.now(), this.sequence, random, bytesOf(record), delay];
     this.expectsUntil = performance.now() + EXPECTING_MS;
     if (this.interval > POLL_MS_MIN) {
       clearTimeout(this.timer);
@@ -165,8 +167,8 @@ function idOf({ job }: InboxJob): string {
 }
 
 /**
- * Keeps the job that was committed first among those with one id. Key order would not do: it tells
- * when a job was prepared, by its producer's clock.
+ * Keeps the job that was committed first among those with one id. Key order only breaks ties: it
+ * tells when a job was prepared, by its producer's clock.
  */
 function firstOfEachId(jobs: readonly InboxJob[]): InboxJob[] {
   const owners = new Map<string, InboxJob>();
