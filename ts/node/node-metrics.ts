@@ -134,7 +134,7 @@ function calls(out: Exposition, { client }: Core, keyspaces: LocalKeyspaces): vo
     "Command latency. Sampled: the first command of each tick.",
     durations,
   );
-  const asked = keyspaces.queryMetrics();
+  const asked = keyspaces.metrics.queryMetrics();
   out.histogram(
     "query_duration_seconds",
     "Query latency. Sampled: one query of a keyspace in 64.",
@@ -205,11 +205,11 @@ function transactions(out: Exposition, { coordinator }: Core): void {
 
 function leaderWork(out: Exposition, { coordinator }: Core, keyspaces: LocalKeyspaces): void {
   const { recoveries } = coordinator.metrics;
-  const { lockedKeys, oldestLockMs } = keyspaces.transactionLocks();
+  const { lockedKeys, oldestLockMs } = keyspaces.metrics.transactionLocks();
   out.gauge(
     "hook_calls_waiting",
     "Pending calls of a keyspace's untilDone hook on this node, including retries.",
-    [...keyspaces.hookCallsWaiting()].map(([keyspace, count]) => [{ keyspace }, count]),
+    [...keyspaces.metrics.hookCallsWaiting()].map(([keyspace, count]) => [{ keyspace }, count]),
   );
   out.counter(
     "transaction_recoveries_total",
@@ -307,7 +307,7 @@ function readLeases(out: Exposition, of: ReturnType<Core["engine"]["statistics"]
 }
 
 function cache(out: Exposition, keyspaces: LocalKeyspaces): void {
-  const { calls, misses } = keyspaces.cache();
+  const { calls, misses } = keyspaces.metrics.cache();
   out.counter("cache_calls_total", "Commands and queries that this node ran on keys.", calls);
   out.counter("cache_misses_total", "Key lookups that missed the cache.", misses);
 }
@@ -362,7 +362,10 @@ function deployment(out: Exposition, core: Core, keyspaces: LocalKeyspaces): voi
   out.gauge(
     "keyspace_code_info",
     "The fingerprint of the keyspace's module on this node; the value is always 1.",
-    [...keyspaces.fingerprints()].map(([keyspace, fingerprint]) => [{ keyspace, fingerprint }, 1]),
+    [...keyspaces.metrics.fingerprints()].map(([keyspace, fingerprint]) => [
+      { keyspace, fingerprint },
+      1,
+    ]),
   );
   out.gauge(
     "cluster_conflict",

@@ -36,7 +36,7 @@ function newHolder(seeds = cluster.nodes.map(({ address }) => address)): Promise
 }
 
 function localReadsOf(caller: Caller): number {
-  return gatewayCoreOf(caller).keyspaces?.queryTotals().localReads ?? 0;
+  return gatewayCoreOf(caller).keyspaces?.metrics.queryTotals().localReads ?? 0;
 }
 
 /** Repeats a read until the caller answers it from its cache, and returns that result. */

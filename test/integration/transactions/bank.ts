@@ -83,6 +83,6 @@ export function stall(node: Pick<TestNode, "kv" | "fleet">, type: TransactionReq
 /** Waits until no running node leads a shard with a locked key. */
 export function waitUntilUnlocked({ nodes }: TestCluster): Promise<true> {
   const isFree = (node: TestNode) =>
-    !node.running || gatewayCoreOf(node).keyspaces?.transactionLocks().lockedKeys === 0;
+    !node.running || gatewayCoreOf(node).keyspaces?.metrics.transactionLocks().lockedKeys === 0;
   return eventually("no locks", () => nodes.every(isFree) || undefined);
 }

@@ -67,7 +67,7 @@ import {
 } from "../consensus-groups/application-groups.ts";
 import { NativeGroup } from "../consensus-groups/native-group.ts";
 import type { Core } from "../core/core.ts";
-import { WHOLE_RANGE } from "../keyspaces/local-keyspaces.ts";
+import { WHOLE_RANGE } from "../keyspaces/local-shards.ts";
 import {
   allGroupsLookup,
   BRIEF_LOOKUP,

@@ -21,7 +21,7 @@ interface CallingNode {
 /** The calls that the application has made through this core. */
 export function ownCallCounts({ client, coordinator, keyspaces }: CallingNode): CallCounts {
   const [own, transactions] = [client.metrics, coordinator.metrics];
-  const { queries = 0, localReads = 0, durations = [] } = keyspaces?.queryTotals() ?? {};
+  const { queries = 0, localReads = 0, durations = [] } = keyspaces?.metrics.queryTotals() ?? {};
   return {
     calls: { commands: own.commands, queries, localReads, transactions: transactions.commits },
     commandRetries: { ...own.retries },
@@ -45,7 +45,7 @@ export function reportCalls(core: CallingNode): CallReporter {
       ),
     isReachable: (member) => core.controller.isReachable(member),
     counts: () => {
-      core.keyspaces?.timeNextQueries();
+      core.keyspaces?.metrics.timeNextQueries();
       return ownCallCounts(core);
     },
     inFlight: () => core.client.inFlight,

@@ -28,6 +28,11 @@ export interface KeyspacesPort {
   attached(replica: Replica): void;
   /** Called when a replica's leader changes. */
   leaderChanged(replica: Replica): void;
+  readonly metrics: KeyspaceMetricsPort;
+}
+
+/** The metrics of the node's keyspaces. Implemented by `KeyspaceMetrics`. */
+export interface KeyspaceMetricsPort {
   /** The number of pending `untilDone` hook calls, by keyspace or group. */
   hookCallsWaiting(): ReadonlyMap<string, number>;
   /** The keys that intents have locked on the shards led here, and the age of the oldest lock. */

@@ -86,7 +86,7 @@ class NodeDashboardView implements DashboardNode {
     const storage = {
       memory: residentBytes(),
       disk: core.engine.statistics().journalDiskBytes,
-      hits: keyspaces.cacheHits(),
+      hits: keyspaces.metrics.cacheHits(),
     };
     const [{ status, nodes, groups, reports }, readings] = await Promise.all([
       this.overview(),

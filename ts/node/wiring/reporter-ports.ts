@@ -32,7 +32,7 @@ export class NodeReporterPorts implements ReporterPorts {
 
   takeFigures(): readonly ShardSample[] {
     const figures: ShardSample[] = [];
-    for (const { keyspace, shard, replica } of this.keyspaces.shards()) {
+    for (const { keyspace, shard, replica } of this.keyspaces.shards.all()) {
       // Reset a follower's load too, or it would accumulate until the follower leads.
       const load = shard.takeLoad();
       if (!replica.leading) continue;

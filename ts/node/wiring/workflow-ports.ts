@@ -35,12 +35,8 @@ import type {
 } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
-import {
-  keyspaceModule,
-  type LocalKeyspaces,
-  type ShardSettings,
-  WHOLE_RANGE,
-} from "../keyspaces/local-keyspaces.ts";
+import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import { type ShardSettings, WHOLE_RANGE } from "../keyspaces/local-shards.ts";
 import { joinLeaders } from "./planner-ports.ts";
 import { ShardSteps } from "./shard-steps.ts";
 

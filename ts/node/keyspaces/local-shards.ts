@@ -1,0 +1,144 @@
+/** The shards that a node hosts. */
+import { pause } from "../../base/flow/deadline.ts";
+import { type DirectoryState, HASH_SPACE } from "../../cluster/directory/state.ts";
+import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
+import type { NativeShardSettings } from "../../replica/addon/shard-descriptor.ts";
+import type { Replica } from "../../replica/host/replica.ts";
+import type { StateMachine } from "../../replica/machine/machine.ts";
+import type { Sessions } from "../../replica/machine/sessions.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { LegacyShard } from "../../shard/legacy/index.ts";
+import type { Core } from "../core/core.ts";
+import { createNodeContext } from "../wiring/shard-context.ts";
+import { HookObserver } from "./hook-observer.ts";
+import type { LocalKeyspace } from "./local-keyspace.ts";
+import type { RestoreHolds } from "./restore-holds.ts";
+
+/** The settings of a shard's group. Stored in the fleet, so field names must not change. */
+export interface ShardSettings {
+  readonly keyspace: string;
+  /** `null`: the receiver of a split, which gets its range later. */
+  readonly range: { readonly start: number; readonly end: number } | null;
+  /** Present for a native shard, absent for a legacy shard. */
+  readonly kept?: NativeShardSettings;
+}
+
+/** The range of a keyspace's first shard. */
+export const WHOLE_RANGE = { start: 0, end: HASH_SPACE } as const;
+
+/** The longest that a read lease runs after its last renewal, rounded up. */
+const READ_LEASE_MS_MAX = 300;
+
+/** What the shards need from `LocalKeyspaces`. */
+interface Registry {
+  readonly byName: ReadonlyMap<string, LocalKeyspace>;
+  readonly directory: DirectoryState | undefined;
+}
+
+/** Builds shards, and gives them their keyspace's module, hook and settings. */
+export class LocalShards {
+  private readonly core: Core;
+  private readonly registry: Registry;
+  private readonly holds: RestoreHolds;
+
+  constructor(core: Core, registry: Registry, holds: RestoreHolds) {
+    this.core = core;
+    this.registry = registry;
+    this.holds = holds;
+  }
+
+  /** Creates the state machine of a shard's replica. */
+  build(keyspace: LocalKeyspace, group: HostedGroup, retained: Sessions): StateMachine {
+    const { module, name, index, followers } = keyspace;
+    if (module === undefined) throw new Error(`no code is bound to ${name}`);
+    const { range, kept } = group.settings as unknown as ShardSettings;
+    const common = { keyspace: name, group: group.id, module };
+    if (kept === undefined) return new LegacyShard({ ...common, range, retained });
+    const place = createNodeContext(this.core, group.name, name);
+    const hashOf = (key: Uint8Array) =>
+      keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
+    const shard = new NativeShard({ ...common, index, followers, place, hashOf });
+    shard.localReads.version = keyspace.readVersion;
+    shard.expiry = keyspace.expiry;
+    keyspace.add(shard);
+    this.configure(keyspace.name);
+    return shard;
+  }
+
+  /** All shards that this node hosts. */
+  *all(): IterableIterator<{ keyspace: LocalKeyspace; shard: NativeShard; replica: Replica }> {
+    for (const keyspace of this.registry.byName.values()) {
+      for (const [group, shard] of keyspace.shards) {
+        const replica = this.core.host.replica(group);
+        if (replica?.machine === shard) yield { keyspace, shard, replica };
+        else keyspace.retire(group);
+      }
+    }
+  }
+
+  /**
+   * Withdraws the read leases of a keyspace's previous code, whose holders must not see what the new
+   * code writes. Returns a promise if some may still be running.
+   */
+  endReadLeases(keyspace: LocalKeyspace): Promise<void> | undefined {
+    let isWithdrawn = false;
+    for (const shard of keyspace.shards.values()) {
+      const { localReads } = shard;
+      if (localReads.version === null || localReads.version === keyspace.readVersion) continue;
+      localReads.version = null;
+      shard.allowReadLeases(false);
+      isWithdrawn = true;
+    }
+    if (isWithdrawn && this.core.engine.statistics().readLeasesGranted > 0) {
+      const ended = pause(READ_LEASE_MS_MAX).then(() => {
+        if (keyspace.leasesEnded === ended) keyspace.leasesEnded = undefined;
+      });
+      keyspace.leasesEnded = ended;
+    }
+    return keyspace.leasesEnded;
+  }
+
+  /** Switches the local shards to the currently bound module. */
+  rebind({ name, module, expiry, readVersion }: LocalKeyspace): void {
+    if (module === undefined) return;
+    for (const { keyspace, shard, replica } of this.all()) {
+      if (keyspace.name !== name || keyspace.isRemoved(shard.group)) continue;
+      shard.replaceModule(module);
+      shard.expiry = expiry;
+      shard.localReads.version = readVersion;
+      replica.allowReadLeases();
+      this.observe(replica, shard);
+    }
+  }
+
+  /** Attaches the hook to a shard while this node leads it. */
+  observe(replica: Replica, shard: NativeShard): void {
+    const keyspace = this.registry.byName.get(shard.keyspace);
+    const { groupHooks } = this.core;
+    const hook = groupHooks.shouldCallCommandHooks(replica)
+      ? keyspace?.hookOf(shard.group)
+      : undefined;
+    // An import runs beside live traffic, whose commands would fail once a held hook's backlog is full.
+    const hold = this.registry.directory?.keyspaces.get(shard.keyspace)?.settings.hold;
+    const isHeld = hold?.by === "restore";
+    const observer =
+      keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core, isHeld) : null;
+    shard.observer = observer;
+    groupHooks.follow(replica, observer);
+  }
+
+  /** Passes a keyspace's policy and settings to its local shards. */
+  configure(name: string): void {
+    const { policy, settings } = this.registry.directory?.keyspaces.get(name) ?? {};
+    const heldSince = settings?.hold?.since ?? null;
+    if (heldSince !== null) this.holds.watch();
+    for (const shard of this.registry.byName.get(name)?.shards.values() ?? []) {
+      shard.loadPerQueryToMissingKey = policy?.loadPerQueryToMissingKey ?? 0;
+      if (settings?.ordered) shard.indexBuilder.enable();
+      if (shard.heldSince === heldSince) continue;
+      shard.hold(heldSince);
+      const replica = this.core.host.replica(shard.group);
+      if (replica?.machine === shard) this.observe(replica, shard);
+    }
+  }
+}
