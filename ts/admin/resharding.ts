@@ -12,8 +12,8 @@ import type { MovedShard } from "./types.ts";
 /** Splits a shard in the middle of its hash range. */
 export async function splitShard(ports: AdminPorts, name: string): Promise<MovedShard> {
   const { group } = await findLatest(findShard, ports, name);
-  const statistics = await ports.shardRead(group, shardRead.statistics());
-  if (statistics.type === "statistics" && statistics.keys === 1) {
+  const status = await ports.shardRead(group, shardRead.status());
+  if (status.type === "status" && status.keys === 1) {
     const message = `shard ${name} has one key, and a key cannot be divided`;
     throw new RaftKVError("SPLIT_IMPOSSIBLE", message, { shard: name, outcome: "not applied" });
   }

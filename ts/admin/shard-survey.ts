@@ -2,7 +2,7 @@
 
 import { SURVEY_CALL_MS } from "../base/limits.ts";
 import type { NodeContext } from "../cluster/node-context.ts";
-import { isShard } from "../shard/protocol/hosted-shard.ts";
+import { NativeShard } from "../shard/leader/native-shard.ts";
 import { inOrderOf } from "./members.ts";
 
 /** Shards per status RPC. */
@@ -72,7 +72,7 @@ export class ShardSurvey {
       const replica = host.replica(group);
       const status = await engine.groupStatus(group).catch(() => undefined);
       const machine = replica?.machine;
-      if (!replica?.leading || status === undefined || !isShard(machine)) return [];
+      if (!replica?.leading || status === undefined || !(machine instanceof NativeShard)) return [];
       const { keys, size } = machine.statistics();
       const voters = status.members.filter(({ voter }) => voter).map(({ node }) => node);
       const target = fleet.groups.byId(group)?.members ?? [];

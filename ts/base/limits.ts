@@ -237,7 +237,7 @@ export const TRANSFER_INSTALLS_BYTES: number = 8 * 1024 * 1024;
 
 /** Concurrent range transfers in the cluster. */
 export const TRANSFERS_AT_ONCE = 8;
-/** Retry delay for migrating a legacy shard. It is long because the obstacle may persist. */
+/** Retry delay for moving a shard between memory and disk. It is long because the obstacle may persist. */
 export const MIGRATION_RETRY_MS: number = 10 * 60_000;
 
 // Node ids

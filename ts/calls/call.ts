@@ -4,7 +4,7 @@ import { overloaded, TurnBudget } from "../base/flow/budget.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
 import { Refusal } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
-import { isClearDenied, isIdsFull, isUnreadable, isWithdrawn } from "../shard/protocol/refusals.ts";
+import { isClearDenied, isIdsFull, isWithdrawn } from "../shard/protocol/refusals.ts";
 
 /** Errors of unserved calls that capture a stack trace, per second. */
 export const STACKS_PER_SECOND_MAX = 1_000;
@@ -189,7 +189,6 @@ function suffixOf({ keyspace, group }: CallTarget, outcome: Outcome): string {
 export function commandError(refusal: Refusal, target: CallTarget, id?: string): RaftKVError {
   const details = { outcome: "not applied", ...target } as const;
   if (isWithdrawn(refusal)) return overloadError("command_queue_delay", target);
-  if (id !== undefined && isUnreadable(refusal)) return idempotencyUnavailable(target);
   if (id !== undefined && isIdsFull(refusal))
     return overloaded(
       "idempotency_keys",
@@ -204,14 +203,6 @@ export function commandError(refusal: Refusal, target: CallTarget, id?: string):
   }
   if (refusal.code === "COMMAND_FAILED") return thrownError("COMMAND_FAILED", refusal, target);
   return new RaftKVError("INTERNAL", refusal.message, { ...details, cause: refusal });
-}
-
-/** The error for an idempotency key on a shard or group that cannot store one. */
-export function idempotencyUnavailable(target: CallTarget): RaftKVError {
-  const message =
-    'the "id" option (idempotency key) is unavailable: this shard or group was created by an older ' +
-    'raft-kv, or its leader runs one. Upgrade all nodes to this version, or omit "id"';
-  return new RaftKVError("INVALID_ID", message, { outcome: "not applied", ...target });
 }
 
 /** The refusal that caused an internal command's error, if any. */

@@ -102,7 +102,7 @@ function isOpenToClient(
   const replica = host.replica(group);
   // These are answered with a leader hint only.
   if (replica === undefined || kind === READ_KIND.leader) return true;
-  if (replica.native === null || !isShard(replica.machine)) return false;
+  if (!isShard(replica.machine)) return false;
   const { type, waiting = client } = Object(decodeValue(request)) as Record<string, unknown>;
   return CLIENT_READS.has(type) && waiting === client;
 }

@@ -17,7 +17,6 @@ import {
   afterEffect,
   type CallSettings,
   callError,
-  idempotencyUnavailable,
   inTurn,
   OWN_CALL,
   queryError,
@@ -417,7 +416,10 @@ export class RaftFleetFunctions {
   ): Promise<unknown> {
     try {
       const found = findGroup(core, group);
-      if (call.id !== undefined && !isNativeGroup(found)) throw idempotencyUnavailable({ group });
+      if (call.id !== undefined && !isNativeGroup(found)) {
+        const message = `group ${group} was created by raft-kv 0.1.0 and has no idempotency keys: omit "id"`;
+        throw new RaftKVError("INVALID_ID", message, { group, outcome: "not applied" });
+      }
       if (!mayBeServed(core, found)) throw callError("MODULE_NOT_BOUND", "not applied", { group });
       // Not awaited: from here the client counts failures, and waits for a replica in call order.
       return commandGroup(core, found, argument, call);

@@ -197,7 +197,6 @@ export class NativeGroup<State, Arg, Ret, QArg, QRet>
         }
       },
       hookFailed,
-      changed: () => undefined,
     };
   }
 }

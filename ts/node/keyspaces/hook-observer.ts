@@ -101,6 +101,4 @@ export class HookObserver implements ShardObserver, GroupEventListener {
     const { keyspace } = this;
     reportHookFailure(this.core, `the leader hook of keyspace ${keyspace}`, error, { keyspace });
   };
-
-  changed(): void {}
 }

@@ -38,7 +38,7 @@ import type { TransferEvent, WorkflowEvent } from "../../cluster/resharding/port
 import { StatisticsReporter } from "../../cluster/resharding/reporter.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
-import { isShard } from "../../shard/protocol/hosted-shard.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
 import { plannerPorts } from "../wiring/planner-ports.ts";
@@ -316,7 +316,7 @@ export class KeyspaceService extends KeyspaceAccess {
   ): ShardInformation {
     const { name, start, end, group, statistics } = shard;
     const local = this.core.host.replica(group)?.machine;
-    const machine = isShard(local) ? local : undefined;
+    const machine = local instanceof NativeShard ? local : undefined;
     const counted = status ?? machine?.statistics();
     const members = status?.voters ?? this.core.fleet.groups.get(name)?.members ?? [];
     return {

@@ -4,7 +4,7 @@ import type { DirectoryState } from "../../cluster/directory/state.ts";
 import type { Cancel } from "../../cluster/resharding/ports.ts";
 import type { StatisticsReporter } from "../../cluster/resharding/reporter.ts";
 import { schedule } from "../../cluster/timer.ts";
-import { type HostedShard, isShard } from "../../shard/protocol/hosted-shard.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Core } from "../core/core.ts";
 
 /** Delay between a command and the check of its shard. */
@@ -15,7 +15,7 @@ export class ThresholdChecks {
   private readonly core: Core;
   private readonly reporter: StatisticsReporter;
   /** Shards awaiting a check, by name. */
-  private readonly changed = new Map<string, HostedShard>();
+  private readonly changed = new Map<string, NativeShard>();
   private cancel: Cancel | undefined;
 
   constructor(core: Core, reporter: StatisticsReporter) {
@@ -24,7 +24,7 @@ export class ThresholdChecks {
   }
 
   /** Schedules a check of a shard. */
-  add(shard: HostedShard, name: string): void {
+  add(shard: NativeShard, name: string): void {
     if (this.changed.size === 0) this.cancel = schedule(CHECK_DELAY_MS, () => this.check());
     this.changed.set(name, shard);
   }
@@ -35,7 +35,7 @@ export class ThresholdChecks {
       for (const { name, group, statistics, changedBy } of shards) {
         if (statistics !== null || changedBy !== "split") continue;
         const replica = this.core.host.replica(group);
-        if (replica?.leading !== true || !isShard(replica.machine)) continue;
+        if (replica?.leading !== true || !(replica.machine instanceof NativeShard)) continue;
         this.reporter.outdated(name);
         this.add(replica.machine, name);
       }

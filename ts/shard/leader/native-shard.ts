@@ -279,6 +279,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.subscriptions.notifyAll();
   }
 
+  /** Takes effect with the next command or query. Must not be called from within one. */
   replaceModule(bound: ValuePerKey): void {
     const module = (this.heldSince !== null && bound.whileRestoring?.(this.heldSince)) || bound;
     this.boundModule = bound;

@@ -24,8 +24,6 @@ const FANOUT = 1 << BITS_PER_LEVEL;
 const TOP_SHIFT = 23;
 /** Entries that a leaf holds before it becomes a branch; at the lowest level it just grows. */
 const LEAF_ENTRIES_MAX = 12;
-/** A branch with no more entries than this becomes a leaf again. */
-const BRANCH_ENTRIES_MIN = 6;
 
 class Branch {
   readonly children: (Node | null)[] = new Array<Node | null>(FANOUT).fill(null);
@@ -93,22 +91,6 @@ export class HashTrie {
     });
     return found;
   }
-
-  /**
-   * Returns about `limit` entries in [start, end) and the hash to continue from, which is `end`
-   * after the last page. Entries with equal hashes stay on one page.
-   */
-  page(start: number, end: number, limit: number): { entries: Entry[]; next: number } {
-    const entries: Entry[] = [];
-    let last = start;
-    const wasLast = this.walk(start, end, (entry) => {
-      if (entries.length >= limit && last !== entry.hash) return false;
-      last = entry.hash;
-      entries.push(entry);
-      return true;
-    });
-    return { entries, next: wasLast ? end : last + 1 };
-  }
 }
 
 function countOf(node: Node | null): number {
@@ -158,23 +140,11 @@ function removeFrom(node: Node | null, entry: Entry, shift: number): Node | null
     const after = removeFrom(child, entry, shift - BITS_PER_LEVEL);
     node.children[slot] = after;
     node.count -= before - countOf(after);
-    return node.count <= BRANCH_ENTRIES_MIN ? collapse(node) : node;
+    return node.count === 0 ? null : node;
   }
   const at = node.indexOf(entry);
   if (at >= 0) node.splice(at, 1);
   return node.length === 0 ? null : node;
-}
-
-/** All entries of a branch as one leaf, `null` when there are none. */
-function collapse(branch: Branch): Node | null {
-  if (branch.count === 0) return null;
-  const leaf: Leaf = [];
-  for (const child of branch.children) {
-    if (child === null) continue;
-    const entries = child instanceof Branch ? collapse(child) : child;
-    if (entries !== null) leaf.push(...(entries as Leaf));
-  }
-  return leaf;
 }
 
 /** `width` is the number of hash bits below this node, `base` the lowest hash that can be in it. */

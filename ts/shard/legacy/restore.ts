@@ -4,9 +4,7 @@ import { MALFORMED_ENTRY, type PlaceCommand, planRestore } from "../protocol/res
 import type { ShardState } from "./state.ts";
 import { rejected, type TransferReply } from "./transfer.ts";
 
-const TTL_UNSUPPORTED =
-  "values with a TTL or alarms cannot be restored into a keyspace in the legacy format. " +
-  "It migrates automatically once all nodes run this release";
+const TTL_UNSUPPORTED = "a legacy shard has no TTLs or alarms";
 
 /** Applies a `place` command. */
 export function place(state: ShardState, { entries, overwrite }: PlaceCommand): TransferReply {

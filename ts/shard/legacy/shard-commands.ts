@@ -48,11 +48,7 @@ function dispatch(
   }
   if (request.type === "allWithin") return applyWithin(state, executor, request, command, context);
   if (request.type === "place") return place(state, request);
-  if (request.type === "placeSpooled") {
-    const message =
-      "values above 16 MiB cannot be restored into a keyspace in the legacy format. Restore again once it has migrated";
-    return rejected(state, message);
-  }
+  if (request.type === "placeSpooled") return rejected(state, "the values are too large");
   if (!isTransferNumber(request.transfer)) return rejected(state, "no transfer number");
   switch (request.type) {
     case "expect":

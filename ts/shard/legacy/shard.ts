@@ -26,9 +26,6 @@ import { ShardSnapshotReader, ShardSnapshotWriter } from "./snapshot.ts";
 import { ShardState } from "./state.ts";
 import { receivingOf } from "./transfer-receiver.ts";
 
-/** Entries that a sender counts for its certificate per background step. */
-const COUNTED_ENTRIES_PER_STEP = 64;
-
 /** Constructor options of a legacy shard. */
 export interface LegacyShardOptions {
   readonly keyspace: string;
@@ -104,12 +101,6 @@ export class LegacyShard implements StateMachine {
   restored(): void {
     this.reader?.finish();
     this.reader = null;
-  }
-
-  tidy(): boolean {
-    const tally = this.state.copying?.tally;
-    tally?.count(COUNTED_ENTRIES_PER_STEP);
-    return tally?.isComplete === false;
   }
 
   checksum(): ChecksumPass {

@@ -18,7 +18,6 @@ import type { StatusImage } from "../protocol/status.ts";
 import { ChangeLog } from "./change-log.ts";
 import type { Entry } from "./hash-trie.ts";
 import type { ParkedCommand } from "./parked-commands.ts";
-import { RangeTally } from "./range-tally.ts";
 import type { ShardState } from "./state.ts";
 import { type EndedTransfer, type ShardStatus, statusImage } from "./status.ts";
 import { Tally } from "./tally.ts";
@@ -54,8 +53,7 @@ export function headerOf(state: ShardState): Header {
     clock,
     keys,
     size,
-    status:
-      status.type === "copying" ? { ...image, tally: status.tally.complete().image() } : image,
+    status: status.type === "copying" ? { ...image, tally: state.tally(status).image() } : image,
     ended,
     parkingClosed,
     marks,
@@ -220,12 +218,8 @@ function statusOf(state: ShardState, header: Header, results: RetainedResult[]):
     }
     default: {
       const changes = changesOf(state.table.within(start, end), since);
-      const sender = { ...common, to: peer, changes };
-      if (type === "copying") {
-        const tally = new RangeTally(state.table, start, end, header.status.tally);
-        return { type, ...sender, tally };
-      }
-      return { type, ...sender, clock, index, results, marks: header.marks };
+      if (type === "copying") return { type, transfer, ...range, to: peer, changes };
+      return { type, ...common, to: peer, changes, clock, index, results, marks: header.marks };
     }
   }
 }

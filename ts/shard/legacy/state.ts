@@ -5,6 +5,7 @@ import type { HashRange } from "../protocol/status.ts";
 import { type Entry, type HashedKey, HashTrie } from "./hash-trie.ts";
 import { ParkedCommands } from "./parked-commands.ts";
 import type { Copying, EndedTransfer, Receiving, ShardStatus } from "./status.ts";
+import { Tally } from "./tally.ts";
 
 /** An open point-in-time view; implemented by `StateView`. */
 export interface OpenView {
@@ -86,7 +87,6 @@ export class ShardState {
     const copying = this.copyingOf(entry.hash);
     const before = entry.version;
     const existed = entry.value !== undefined;
-    if (copying !== null && existed) copying.tally.remove(entry);
     this.size += size - entry.size;
     entry.value = value;
     entry.size = size;
@@ -95,14 +95,12 @@ export class ShardState {
     if (copying === null) return;
     // An entry with a version but no value was a tombstone.
     if (!existed && before > 0) copying.changes.tombstoneCount--;
-    copying.tally.add(entry);
     copying.changes.record(entry, before);
   }
 
   /** Removes an owned entry that has a value; a range in transfer keeps a tombstone of it. */
   remove(entry: Entry): void {
     const copying = this.copyingOf(entry.hash);
-    if (copying !== null) copying.tally.remove(entry);
     this.keys--;
     this.size = this.keys === 0 ? 0 : this.size - entry.size;
     this.clock++;
@@ -155,6 +153,14 @@ export class ShardState {
       this.beforeChange(entry);
       this.table.remove(entry);
     }
+  }
+
+  /** Tallies the entries of a range. */
+  tally({ start, end }: HashRange): Tally {
+    const tally = new Tally();
+    for (const entry of this.table.within(start, end))
+      if (entry.value !== undefined) tally.add(entry);
+    return tally;
   }
 
   /** Must be called before an entry changes or leaves the table. */

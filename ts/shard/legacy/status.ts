@@ -4,7 +4,6 @@ import type { RetainedResult, SessionMark } from "../../replica/machine/machine.
 import type { HashRange, StatusImage } from "../protocol/status.ts";
 import type { ChangeLog } from "./change-log.ts";
 import type { Entry } from "./hash-trie.ts";
-import type { RangeTally } from "./range-tally.ts";
 import type { Tally } from "./tally.ts";
 
 interface Transfer extends HashRange {
@@ -27,7 +26,6 @@ export interface Copying extends Transfer {
   /** Group that receives the range. */
   readonly to: number;
   readonly changes: ChangeLog;
-  readonly tally: RangeTally;
 }
 
 /** A sender after the handoff. It keeps the entries frozen until the receiver opens. */

@@ -10,8 +10,7 @@ const SIZE_UNIT = 2 ** -32;
 /**
  * The count, total size and checksum (of keys and versions) of a set of entries.
  *
- * It is updated incrementally, so creating and verifying a certificate adds nothing to the handoff
- * pause. It is independent of the order of updates, which differs between replicas.
+ * It is independent of the order of updates, which differs between replicas.
  */
 export class Tally {
   count: number;

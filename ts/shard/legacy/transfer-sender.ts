@@ -2,15 +2,13 @@
  * The sender's side of a range transfer: `begin`, `handOver`, `finish`, `abort`.
  *
  * A split moves the upper part of the owned range; a merge moves all of it. The sender keeps
- * serving during the copy. The handoff only shrinks the owned range, so its cost is independent of
- * the amount of data.
+ * applying commands during the copy.
  */
 import { TOMBSTONES_MAX } from "../../base/limits.ts";
 import { packRetained } from "../../replica/machine/result.ts";
 import type { Certificate, ShardCommand } from "../protocol/requests.ts";
 import { isRange } from "../protocol/status.ts";
 import { ChangeLog } from "./change-log.ts";
-import { RangeTally } from "./range-tally.ts";
 import type { ShardState } from "./state.ts";
 import type { Copying, HandedOver } from "./status.ts";
 import { DONE, endTransfer, overReply, rejected, type TransferReply } from "./transfer.ts";
@@ -35,8 +33,7 @@ export function begin(
   }
   const changes = new ChangeLog(state.clock);
   const range = { start: command.start, end: command.end };
-  const tally = new RangeTally(state.table, range.start, range.end);
-  state.setStatus({ type: "copying", transfer, ...range, to, changes, tally });
+  state.setStatus({ type: "copying", transfer, ...range, to, changes });
   return { type: "begun", watermark: changes.since };
 }
 
@@ -52,7 +49,7 @@ export function handOff(state: ShardState, transfer: number, index: number): Tra
     return rejected(state, `transfer ${transfer} has nothing to hand over`);
   }
   const { start, end: limit, to, changes } = status;
-  const tally = status.tally.complete();
+  const tally = state.tally(status);
   const handedOver: HandedOver = {
     type: "handedOver",
     transfer,

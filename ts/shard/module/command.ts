@@ -61,9 +61,7 @@ class ReusedContext implements CommandContext {
   }
 }
 
-const NO_ALARMS =
-  "alarms are unavailable in consensus groups and in keyspaces that use the legacy format. " +
-  "A keyspace migrates automatically once all nodes run this release";
+const NO_ALARMS = "alarms are unavailable in a legacy shard";
 
 /**
  * Runs the commands of one keyspace. After `run` returns `null`, the fields hold the outcome.

@@ -54,6 +54,4 @@ export interface ShardObserver {
   answered?(value: unknown, size: number, key: unknown, argument: unknown, ret: unknown): void;
   /** `committed` threw. */
   hookFailed(error: unknown): void;
-  /** Called after every command, so that split thresholds can be checked. */
-  changed(): void;
 }

@@ -2,7 +2,6 @@
 import type { Key, KeyIdentity } from "../../base/codec/index.ts";
 import type { ReadGate, StateMachine } from "../../replica/machine/machine.ts";
 import type { Expiry } from "../module/expiry.ts";
-import type { ValuePerKey } from "../module/module.ts";
 import type { ShardObserver } from "../module/observer.ts";
 import type { Shard, ShardEntry } from "./entry.ts";
 import type { StatisticsReply } from "./requests.ts";
@@ -30,23 +29,16 @@ export interface HostedShard extends StateMachine, Shard {
   isListed: boolean;
   /** The owned range; empty when nothing is owned. */
   readonly range: HashRange;
-  readonly statusName: string;
-  /** From the keyspace's policy. */
-  loadPerQueryToMissingKey: number;
   /** The default TTL. */
   expiry: Expiry | null;
   /** Set only while this node leads the shard. */
   observer: ShardObserver | null;
-  /** Takes effect with the next command or query. Must not be called from within one. */
-  replaceModule(module: ValuePerKey): void;
   /** Finds an owned key. Returns `null` if that needs a disk read and `waits` is false. */
   lookUp(key: LookupKey, waits: boolean): ShardEntry | undefined | null;
   /** Counts a query to an owned key that does not exist. */
   answerMissing(): undefined;
   /** The group that a hash was handed off to, or `null` if unknown. */
   movedTo(hash: number): number | null;
-  /** The load counted on this node since this was last called. */
-  takeLoad(): number;
   /** Keys and size of the owned range, and the load counted since it was last taken. */
   statistics(): StatisticsReply;
 }

@@ -2,17 +2,9 @@
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeThrown } from "../module/describe.ts";
 
-/** Other nodes send only a code and a message, so this prefix identifies the refusal. */
-const UNREADABLE_PREFIX = "the command cannot be read";
-
 /** The refusal for an undecodable command, usually one written by another version. */
 export function unreadableRefusal(thrown: unknown): Refusal {
-  return new Refusal("REJECTED", `${UNREADABLE_PREFIX}: ${describeThrown(thrown)}`);
-}
-
-/** Whether a command was refused because it could not be decoded. */
-export function isUnreadable({ code, message }: Refusal): boolean {
-  return code === "REJECTED" && message.startsWith(UNREADABLE_PREFIX);
+  return new Refusal("REJECTED", `the command cannot be read: ${describeThrown(thrown)}`);
 }
 
 /** The result of a command canceled before it ran. It is logged, so no duplicate can run later. */

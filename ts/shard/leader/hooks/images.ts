@@ -79,7 +79,6 @@ export function notifyCommand(
   } catch (thrown) {
     observer.hookFailed(thrown);
   }
-  observer.changed();
 }
 
 /** Calls the hook for a committed expiry. */

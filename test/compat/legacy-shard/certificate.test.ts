@@ -1,4 +1,4 @@
-/** A sender counts its range in the background, which is not observable. */
+/** All replicas of a legacy sender give the same certificate. */
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
@@ -19,26 +19,26 @@ function filled(): Group {
   return group;
 }
 
-test("a range's certificate is the same whenever its entries are counted", () => {
+test("a range's certificate is the same on a replica that was restored from snapshots", () => {
   const change = fc.record({
     key: fc.nat(KEYS + 50).map((number) => `key-${number}`),
     argument: fc.oneof(fc.nat(9), fc.constant("unset" as const)),
   });
-  const step = fc.oneof(change, fc.constantFrom("tidy" as const, "snapshot" as const));
+  const step = fc.oneof(change, fc.constant("snapshot" as const));
   const range = { start: END / 4, end: END };
   fc.assert(
     fc.property(fc.array(step, { size: "max", maxLength: 60 }), (steps) => {
-      let [tidied, untouched] = [filled(), filled()];
-      for (const group of [tidied, untouched]) group.tell(shardCommand.begin(1, range, 2));
+      let restored = filled();
+      const untouched = filled();
+      for (const group of [restored, untouched]) group.tell(shardCommand.begin(1, range, 2));
       for (const now of steps) {
-        if (now === "tidy") tidied.machine.tidy();
-        else if (now === "snapshot") [tidied, untouched] = [tidied.clone(), untouched.clone()];
-        else for (const group of [tidied, untouched]) group.run(now.key, now.argument);
+        if (now === "snapshot") restored = restored.clone();
+        else for (const group of [restored, untouched]) group.run(now.key, now.argument);
       }
       const certificate = untouched.tell(shardCommand.handOver(1));
       expect(certificate).toMatchObject({ type: "handedOver" });
-      expect(tidied.tell(shardCommand.handOver(1))).toEqual(certificate);
-      expect(digestOf(tidied.machine)).toBe(digestOf(untouched.machine));
+      expect(restored.tell(shardCommand.handOver(1))).toEqual(certificate);
+      expect(digestOf(restored.machine)).toBe(digestOf(untouched.machine));
     }),
     { numRuns: 25 },
   );
