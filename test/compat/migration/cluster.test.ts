@@ -5,8 +5,10 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { VERSION } from "../../../ts/base/version.ts";
+import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
 import { openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
+import { coreOf } from "../../integration/node/support/internals.ts";
 import {
   newNode,
   openNode,
@@ -96,6 +98,10 @@ describe.each([
       await kv.openKeyspace("new", values, null, { maxShards: 1 }, { ordered: true });
     const added = second.kv.atomic().command("new", "a", { add: 1 });
     expect(await added.command("new", "b", { add: 2 }).commit({ timeout: 20_000 })).toEqual([1, 2]);
+
+    // A node that is down blocks the new level only if it could return without an upgrade.
+    expect(coreOf(first).features.isSupported(FEATURE_LEVEL)).toBe(release !== "0.4.0");
+    if (release !== "0.4.0") await coreOf(first).features.require(FEATURE_LEVEL);
 
     const third = await start(sample, 2);
     await bindModules(third);

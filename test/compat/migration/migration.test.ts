@@ -72,7 +72,7 @@ it("a format 2 directory opens intact, migrates, and keeps its values when the c
   expect(await again.kv.query("counts", 0, null)).toBeUndefined();
 });
 
-it.each([3, 4, 5, 6, 7, 8, 9])(
+it.each([3, 4, 5, 6, 7, 8, 9, 10])(
   "a format %i directory with native shards opens intact",
   async (format) => {
     const node = await open(storedDirectory(format));
@@ -83,7 +83,7 @@ it.each([3, 4, 5, 6, 7, 8, 9])(
   },
 );
 
-it.each([5, 6, 7, 8, 9])(
+it.each([5, 6, 7, 8, 9, 10])(
   "a format %i directory with an incremental snapshot opens intact",
   async (format) => {
     const { kv } = await open(storedDirectory(format));
@@ -117,15 +117,15 @@ it("a format 7 directory keeps its ordered keys, and completes its committed tra
 });
 
 // A transaction's id expires after a day, so the clock is set back. That needs a preloaded library.
-it.runIf(process.platform === "linux").each([7, 8, 9])(
-  "a format %i directory keeps the ids of its transactions",
+it.runIf(process.platform === "linux").each([7, 8, 9, 10])(
+  "a format %i directory keeps the ids of its transactions and commands",
   async (format) => {
     const clocks = new WallClocks(scratchDirectory());
     const environment = clocks.environment(0);
     clocks.setJump(0, Math.floor((BEFORE_SAMPLES - Date.now()) / 1000));
     const program = join(import.meta.dirname, "repeat-transaction.mjs");
     const child = startCommand(process.execPath, [program, storedDirectory(format)], environment);
-    expect(await child.ended).toMatchObject({ code: 0, output: "[1,2]\n" });
+    expect(await child.ended).toMatchObject({ code: 0, output: "[1,2]\n1\n" });
   },
 );
 
@@ -136,14 +136,18 @@ it("a format 8 directory keeps its packed jobs", async () => {
   expect(jobs).toMatchObject(["first", "second", "third"].map((id) => ({ id, data })));
 });
 
-it("a format 9 directory keeps a queue's limits, failures and timeouts", async () => {
-  const { kv } = await open(storedDirectory(9));
-  const queue = await openQueue("controlled", { kv });
-  const limits = { concurrency: 2, rate: { max: 100, duration: 1_000 } };
-  expect(await queue.counts()).toMatchObject({ limits });
-  expect(await queue.get("failed")).toMatchObject({ stack: expect.stringContaining("at send") });
-  const worker = queue.work(() => new Promise(() => {}));
-  const error = await new Promise((resolve) => worker.on("failed", (_, error) => resolve(error)));
-  await worker.close();
-  expect(error).toMatchObject({ name: "JobTimeoutError" });
-});
+it.each([9, 10])(
+  "a format %i directory keeps a queue's policy, limits, failures and timeouts",
+  async (format) => {
+    const { kv } = await open(storedDirectory(format));
+    expect(await kv.getKeyspacePolicy("controlled")).toMatchObject({ kind: "automatic" });
+    const queue = await openQueue("controlled", { kv });
+    const limits = { concurrency: 2, rate: { max: 100, duration: 1_000 } };
+    expect(await queue.counts()).toMatchObject({ limits });
+    expect(await queue.get("failed")).toMatchObject({ stack: expect.stringContaining("at send") });
+    const worker = queue.work(() => new Promise(() => {}));
+    const error = await new Promise((resolve) => worker.on("failed", (_, error) => resolve(error)));
+    await worker.close();
+    expect(error).toMatchObject({ name: "JobTimeoutError" });
+  },
+);

@@ -10,6 +10,7 @@
  * - `format-7.json.gz` adds an ordered index, intents and commit records, in snapshots and in the log.
  * - `format-8.json.gz` adds feature level 2, and a queue with packed jobs.
  * - `format-9.json.gz` adds feature level 3, and a queue with limits, timeouts and a failure.
+ * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, and policies with a kind.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -58,7 +59,7 @@ async function fill(dataDir) {
   const queue = await openQueue("jobs", { kv: node.kv });
   for (const id of ["first", "second"]) await queue.add({ at: new Date(0) }, { id });
   await leaveControlledJobs(await openQueue("controlled", { kv: node.kv }));
-  while (readFileSync(join(dataDir, "format"), "utf8").trim() !== "9") await sleep(50);
+  while (readFileSync(join(dataDir, "format"), "utf8").trim() !== "10") await sleep(50);
   await queue.add({ at: new Date(0) }, { id: "third" });
   await leaveTransactions(node, files);
 }
