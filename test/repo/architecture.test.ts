@@ -290,6 +290,25 @@ test("no comment defers to its file's header", () => {
   expect(SOURCES.filter((file) => /head of th(is|e) file/.test(read(file)))).toEqual([]);
 });
 
+/** The comments of a source text that speak of older releases, and name no version. */
+function undatedComments(source: string): string[] {
+  const older =
+    /\b((older|earlier|previous|old) (releases?|raft-kv)|older (node|member|peer|client|CLI|leader|worker|sender|dashboard)s?|base-level)\b/i;
+  return [...source.matchAll(/\/\*[\s\S]*?\*\/|(?:^|\s)\/\/.*(?:\n\s*\/\/.*)*/g)]
+    .map(([comment]) => comment.replace(/\s*\n\s*(\*|\/\/[/!]?)\s*/g, " ").trim())
+    .filter((comment) => older.test(comment) && !/\b\d+\.\d+\.\d+\b/.test(comment));
+}
+
+test("a comment about older releases names a version, so that it is clear when the code can go", () => {
+  const sample = "// Sent for older\n// releases.\nx();\n/** Older nodes, up to 0.4.0, omit it. */";
+  expect(undatedComments(sample)).toEqual(["// Sent for older releases."]);
+  const found = [...filesUnder("ts", /\.ts$/), ...filesUnder("crates", /\.rs$/)]
+    // This file states the rule for all releases.
+    .filter((file) => file !== "crates/transport/src/messages/wire.rs")
+    .flatMap((file) => undatedComments(read(file)).map((comment) => `${file}: ${comment}`));
+  expect(found).toEqual([]);
+});
+
 test("every module starts with a doc comment", () => {
   const undocumented = [...filesUnder("ts", /\.ts$/), ...filesUnder("crates", /\.rs$/)].filter(
     (file) => !file.endsWith("_tests.rs") && !/^(#!.*\n)?(\/\*\*|\/\/!)/.test(read(file)),

@@ -1,7 +1,6 @@
 /** Counting and clearing a store's keys. */
 import { expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { connect, type Key, openStore, RaftKVError, type Store } from "../../../ts/index.ts";
-import { ClusterFeatures } from "../../../ts/node/core/cluster-features.ts";
 import { BulkCommands } from "../../../ts/node/keyspaces/bulk-commands.ts";
 import { queueModule } from "../../../ts/parts/queue/module.ts";
 import type { KeyCache } from "../../../ts/shard/leader/cache/key-cache.ts";
@@ -338,22 +337,4 @@ it("lets neither a client bypass a module, nor anyone a hook or a built-in part"
   const jobs = await kv.openKeyspace("jobs", queueModule, null, ONE_SHARD);
   await jobs.command("queue", { type: "pause", isPaused: true });
   await expect(jobs.clear()).rejects.toMatchObject(denied("only a store"));
-});
-
-it("needs every member to be upgraded, and builds no index before that", async () => {
-  const { kv } = await openNode();
-  const store = await openStore({ kv });
-  await store.set("a", 1);
-  const older = vi
-    .spyOn(ClusterFeatures.prototype, "isSupported")
-    .mockImplementation((it) => it < 3);
-  onTestFinished(() => older.mockRestore());
-  for (const call of [
-    () => store.count({ prefix: "b" }),
-    () => store.clear({ prefix: "b" }),
-    () => store.clear(),
-  ])
-    await expect(call()).rejects.toMatchObject({ code: "UPGRADE_REQUIRED" });
-  await expect(kv.list("store")).rejects.toMatchObject({ code: "NOT_ORDERED" });
-  expect(await store.get("a")).toBe(1);
 });

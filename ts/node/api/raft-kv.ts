@@ -313,8 +313,7 @@ export class RaftKVFunctions {
    *
    * @param name - The keyspace's name.
    * @param options - The settings to change.
-   * @throws `INVALID_OPTION` or `NO_SUCH_KEYSPACE`; `INVALID_ARGUMENT` during a rolling upgrade of
-   *   raft-kv.
+   * @throws `INVALID_OPTION` or `NO_SUCH_KEYSPACE`.
    */
   async setKeyspaceOptions(name: string, options: GroupOptions): Promise<void> {
     const own = copyOptions(options);

@@ -237,9 +237,8 @@ export interface PresentRead {
 }
 
 /** Reads the change feed. */
-export interface FeedRead extends Partial<FeedSelection> {
+export interface FeedRead extends FeedSelection {
   readonly type: "feed";
-  readonly after: number;
 }
 
 /** Bounds on ordered keys (`orderedKey`): `lower` is inclusive and `upper` exclusive. */

@@ -254,7 +254,7 @@ fn gap_images_do_not_affect_the_state_checksum() {
             Snapshot::of(&shard).state_checksum().unwrap(),
         )
     };
-    // Earlier releases compute the first state in both cases.
+    // 0.2.0 (format 5) computed the first state in both cases.
     let (same, other) = (after(1), after(2));
     assert_ne!(same.0, other.0);
     assert_eq!(same.1, other.1);

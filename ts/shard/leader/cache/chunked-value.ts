@@ -404,7 +404,7 @@ export class ChunkedValue {
     this.changed.clear();
   }
 
-  /** Only growth is refused, so that an oversized value from an older release can still shrink. */
+  /** Only growth is refused, so that an oversized value from before 0.3.0 can still shrink. */
   private checkGrowth(rest: Uint8Array, touched: readonly (readonly Touched[])[]): void {
     let addedExcess = excessOf(rest.length) - excessOf(this.rest.length);
     let addedEntries = 0;

@@ -14,7 +14,7 @@ import {
 } from "../../../base/codec/index.ts";
 import { previewOf } from "../../../base/codec/preview.ts";
 import { pause } from "../../../base/flow/deadline.ts";
-import { FEED_BATCH_BYTES, FEED_RANGES_MAX } from "../../../base/limits.ts";
+import { FEED_RANGES_MAX } from "../../../base/limits.ts";
 import {
   type NativeEngine,
   type NativeShardInfo,
@@ -269,8 +269,7 @@ function readFeed(
   engine: Pick<NativeEngine, "changes">,
   read: FeedRead,
 ): FeedReply {
-  // Older releases do not accept partial entries.
-  const { after, known = -1, bytes: most = FEED_BATCH_BYTES, unwanted, waiting } = read;
+  const { after, known, bytes: most, unwanted, waiting } = read;
   const bytes = engine.changes(shard.group, after, known, most, unwanted);
   // The feed can be an entry ahead of `shard.applied`, and the reply echoes an `after` beyond it.
   const head = after < 0 ? bytes : engine.changes(shard.group, -1, 0, 0);
