@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (3e5d9bfdcab79d78) by `npm run build`. Private.
+// Generated from crates/addon/src (fa61ff5e371b5557) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -623,8 +623,8 @@ export interface NativeShardStatus {
   receivedIdBytes: number
   /** The reading of the ID clock, in milliseconds; 0 until it is first used. */
   idClock: number
-  /** Whether the ID clock has anything to expire. */
-  hasIds: boolean
+  /** Whether any ids are waiting for the ID clock to advance. */
+  needsIdClock: boolean
 }
 
 /** Counters since the engine was opened, and current gauges. */

@@ -332,8 +332,8 @@ pub struct NativeShardStatus {
     pub received_id_bytes: f64,
     /// The reading of the ID clock, in milliseconds; 0 until it is first used.
     pub id_clock: f64,
-    /// Whether the ID clock has anything to expire.
-    pub has_ids: bool,
+    /// Whether any ids are waiting for the ID clock to advance.
+    pub needs_id_clock: bool,
 }
 
 impl From<NativeShardInfo> for NativeShardStatus {
@@ -359,7 +359,7 @@ impl From<NativeShardInfo> for NativeShardStatus {
             id_bytes: info.ids.bytes as f64,
             received_id_bytes: info.ids.received_bytes as f64,
             id_clock: info.id_clock_ms as f64,
-            has_ids: info.has_ids,
+            needs_id_clock: info.needs_id_clock,
         }
     }
 }

@@ -24,7 +24,7 @@ export const UNINITIALIZED_INFO: NativeShardInfo = {
   idBytes: 0,
   receivedIdBytes: 0,
   idClock: 0,
-  hasIds: false,
+  needsIdClock: false,
 };
 
 /** The status name that applications see. */

@@ -35,8 +35,8 @@ pub struct NativeShardInfo {
     pub ids: IdUsage,
     /// See [`Shard::id_clock_ms`].
     pub id_clock_ms: u64,
-    /// See [`Shard::has_ids`].
-    pub has_ids: bool,
+    /// See [`Shard::needs_id_clock`].
+    pub needs_id_clock: bool,
 }
 
 impl NativeShardInfo {
@@ -60,7 +60,7 @@ impl NativeShardInfo {
             indexed_below: shard.indexed_below(),
             ids: shard.id_usage(),
             id_clock_ms: shard.id_clock_ms(),
-            has_ids: shard.has_ids(),
+            needs_id_clock: shard.needs_id_clock(),
         }
     }
 }

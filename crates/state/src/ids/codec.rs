@@ -32,6 +32,7 @@ impl Ids {
             put_varint(out, segment.number.into());
             put_varint(out, segment.version);
             put_varint(out, segment.expires_ms);
+            put_varint(out, segment.weight);
             put_varint(out, segment.is_received.into());
             if !is_unchanged {
                 put_bytes(out, &segment.records.within(0, segment.hash_end));
@@ -65,6 +66,7 @@ impl Ids {
                 if Some(segment.number) <= latest || segment.number >= self.next_number {
                     return Err(Malformed("a segment of ids is out of order"));
                 }
+                self.weight += segment.weight;
                 self.usage.add(&segment.records, segment.is_received);
                 Arc::make_mut(&mut self.segments).push(segment);
             }
@@ -79,7 +81,8 @@ impl Segment {
     /// Takes the records from `base`, if it is given.
     fn read(reader: &mut Reader<'_>, base: Option<&Ids>) -> Result<Self, Malformed> {
         let (number, version) = (reader.varint_u32()?, reader.varint()?);
-        let (expires_ms, is_received) = (reader.varint()?, reader.varint()? != 0);
+        let (expires_ms, weight) = (reader.varint()?, reader.varint_u32()?.into());
+        let is_received = reader.varint()? != 0;
         let records = match base {
             None => Arc::new(Records::decode(reader.bytes()?.to_vec(), HashRange::FULL)?),
             Some(base) => {
@@ -93,6 +96,7 @@ impl Segment {
             number,
             version,
             expires_ms,
+            weight,
             is_received,
             hash_end: HASH_SPACE,
             records,

@@ -4,7 +4,8 @@
 //! incremental snapshots and the catch-up passes of a transfer skip the others.
 //!
 //! Age is measured on the shard's *ID clock*, which leaders advance by the time that passes on their
-//! monotonic clocks. A wall clock that jumps ahead therefore expires nothing.
+//! monotonic clocks. A wall clock that jumps ahead therefore expires nothing. The latest
+//! segments stay at any age, so that a quiet shard remembers ids for longer.
 
 mod codec;
 mod records;
@@ -25,8 +26,17 @@ pub(crate) use transfer::{COPY_TAG, CopiedSegment};
 /// Ten minutes, and a margin for the time between a command's execution and its reply.
 pub(crate) const ID_RETENTION_MS: u64 = 10 * 60_000 + 20_000;
 
+/// The size of the latest segments that do not expire.
+pub(crate) const RECENT_BYTES: u64 = if cfg!(test) { 4096 } else { 4 * 1024 * 1024 };
+
 /// A segment takes ids for this long, so its oldest ones outlive the retention by as much.
-pub(crate) const SEGMENT_OPEN_MS: u64 = 20_000;
+const SEGMENT_OPEN_MS: u64 = 20_000;
+
+/// A smaller segment takes ids for longer, or a quiet shard would have one for each id.
+const SMALL_SEGMENT_BYTES: usize = RECENT_BYTES as usize / 16;
+
+/// Transfers leave smaller segments still. Counting each as this size limits their number.
+const SEGMENT_WEIGHT_MIN: u64 = RECENT_BYTES / 1024;
 
 /// A segment takes ids up to this size. Smaller ones would slow lookups, and larger ones lengthen
 /// the pause of a handoff, which copies the last segment.
@@ -42,7 +52,8 @@ pub(crate) struct Ids {
     segments: Arc<Vec<Segment>>,
     /// The number of the next segment.
     next_number: u32,
-    /// The last segment takes ids until this time.
+    /// The last segment takes ids until this time, or for longer while it is small. 0 if it is
+    /// sealed.
     open_until_ms: u64,
     /// When the ids that 0.4.0 stored in sessions expire, or 0 if they have yet to be timed.
     sessions_expire_ms: u64,
@@ -50,6 +61,8 @@ pub(crate) struct Ids {
     incoming: Arc<BTreeMap<u32, CopiedSegment>>,
     /// Derived from the segments, and not replicated.
     usage: IdUsage,
+    /// The sum of the segments' weights.
+    weight: u64,
     /// Whether a segment may still hold ids that have moved away. Not replicated.
     needs_trim: bool,
 }
@@ -60,6 +73,8 @@ struct Segment {
     /// The shard's change counter after the last addition.
     version: u64,
     expires_ms: u64,
+    /// Its size after that addition. Replicas trim at different times, but must expire alike.
+    weight: u64,
     /// Whether it came from another shard.
     is_received: bool,
     /// Records from this key hash on have moved away, and only wait for [`Ids::trim`].
@@ -95,8 +110,13 @@ impl Ids {
 
     /// Stores an id that is not yet known. `version` must be above the change counter.
     pub(crate) fn insert(&mut self, hash: u32, id: u64, reply: &[u8], version: u64) {
-        let has_room = |last: &Segment| last.records.length() < SEGMENT_BYTES;
-        if self.clock_ms >= self.open_until_ms || !self.segments.last().is_some_and(has_room) {
+        let bytes_max = match self.open_until_ms {
+            0 => 0,
+            until_ms if self.clock_ms < until_ms => SEGMENT_BYTES,
+            _ => SMALL_SEGMENT_BYTES,
+        };
+        let last = self.segments.last();
+        if last.is_none_or(|last| last.records.length() >= bytes_max) {
             self.seal();
             self.push(version, 0, false, Arc::default());
             self.open_until_ms = self.clock_ms + SEGMENT_OPEN_MS;
@@ -107,11 +127,13 @@ impl Ids {
         let before = last.records.bytes();
         Arc::make_mut(&mut last.records).push(IdRecord { hash, id, reply });
         (last.version, last.expires_ms) = (version, self.clock_ms + ID_RETENTION_MS);
+        let weight = weight_of(&last.records);
+        self.weight += weight - std::mem::replace(&mut last.weight, weight);
         self.usage.count += 1;
         self.usage.bytes += last.records.bytes() - before;
     }
 
-    /// The version of the latest addition, unless its segment has expired.
+    /// The version of the latest addition.
     pub(crate) fn latest_version(&self) -> u64 {
         self.segments.last().map_or(0, |last| last.version)
     }
@@ -127,11 +149,35 @@ impl Ids {
             self.sessions_expire_ms = clock_ms + ID_RETENTION_MS;
         }
         let spared = handed_off.last().map(|it| it.number);
-        let is_kept = |it: &Segment| it.expires_ms > clock_ms || Some(it.number) <= spared;
+        let recent = self.first_recent();
+        let is_kept = |it: &Segment| {
+            it.expires_ms > clock_ms || it.number >= recent || Some(it.number) <= spared
+        };
         if !self.segments.iter().all(is_kept) {
             Arc::make_mut(&mut self.segments).retain(is_kept);
             self.measure();
         }
+    }
+
+    /// The number from which segments stay at any age.
+    fn first_recent(&self) -> u32 {
+        let mut weight = 0;
+        let first = self.segments.iter().rev().find(|it| {
+            weight += it.weight;
+            weight >= RECENT_BYTES
+        });
+        first.map_or(0, |it| it.number)
+    }
+
+    /// Whether any segment is waiting to expire.
+    pub(crate) fn has_excess(&self) -> bool {
+        let oldest = self.segments.first();
+        oldest.is_some_and(|oldest| self.weight - oldest.weight >= RECENT_BYTES)
+    }
+
+    /// Whether enough ids have followed those that 0.4.0 stored in sessions.
+    pub(crate) fn has_displaced_sessions(&self) -> bool {
+        self.weight >= RECENT_BYTES
     }
 
     /// Whether the ids that 0.4.0 stored in sessions are old enough to be dropped.
@@ -159,6 +205,7 @@ impl Ids {
             number: self.next_number,
             version,
             expires_ms,
+            weight: weight_of(&records),
             is_received,
             hash_end: HASH_SPACE,
             records,
@@ -168,6 +215,7 @@ impl Ids {
 
     fn measure(&mut self) {
         self.usage = IdUsage::default();
+        self.weight = self.segments.iter().map(|it| it.weight).sum();
         for segment in self.segments.iter() {
             self.usage.add(&segment.records, segment.is_received);
         }
@@ -175,6 +223,10 @@ impl Ids {
             self.usage.add(&copied.records, true);
         }
     }
+}
+
+fn weight_of(records: &Records) -> u64 {
+    SEGMENT_WEIGHT_MIN.max(records.length() as u64)
 }
 
 impl IdUsage {

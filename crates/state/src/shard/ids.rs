@@ -25,10 +25,10 @@ impl Shard {
         self.ids.clock_ms()
     }
 
-    /// Whether the ID clock has anything to expire.
+    /// Whether any ids are waiting for the ID clock to advance.
     #[must_use]
-    pub fn has_ids(&self) -> bool {
-        self.ids.usage().bytes > 0 || self.sessions.has_ids()
+    pub fn needs_id_clock(&self) -> bool {
+        self.ids.has_excess() || (self.sessions.has_ids() && !self.ids.have_sessions_expired())
     }
 
     /// Whether any of these ids is already stored. The leader has looked, but an entry that it had
@@ -48,7 +48,7 @@ impl Shard {
             _ => &[],
         };
         self.ids.advance(new.clock_ms, handed_off);
-        if self.ids.have_sessions_expired() {
+        if self.ids.have_sessions_expired() && self.ids.has_displaced_sessions() {
             self.sessions.drop_ids();
         }
         if let Some(hash) = accepted {

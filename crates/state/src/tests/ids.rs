@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raft_kv_routing::{HASH_SPACE, HashRange, KeyspaceHasher};
 
 use crate::encoding::put_bytes;
-use crate::ids::{ID_RETENTION_MS, SEGMENT_BYTES, SEGMENT_OPEN_MS};
+use crate::ids::{ID_RETENTION_MS, RECENT_BYTES, SEGMENT_BYTES};
 use crate::{
     Amount, Certificate, Change, Command, Commands, Effect, Entry, IdUsage, Mutation, NewIds,
     Outcome, Reply, Section, SessionMark, Shard, Snapshot, Step, Transfer,
@@ -17,6 +17,9 @@ use super::incremental_snapshots::Layers;
 use super::snapshots::{restore, snapshot};
 
 const TEN_MINUTES_MS: u64 = 10 * 60_000;
+/// The number of this test's ids that stay at any age, at least and at most.
+const RECENT_MIN: u64 = RECENT_BYTES / 21;
+const RECENT_MAX: u64 = (RECENT_BYTES + 2 * SEGMENT_BYTES as u64) / 21;
 const MIDDLE: u32 = HASH_SPACE / 2;
 
 fn upper() -> HashRange {
@@ -204,7 +207,7 @@ fn filled(ids: Range<u64>) -> Owner {
 }
 
 #[test]
-fn ids_last_ten_minutes_of_the_id_clock_and_are_then_freed() {
+fn ids_last_ten_minutes_of_the_id_clock_and_only_the_latest_longer() {
     let mut owner = filled(0..5_000);
     // Neither the shard's time nor a flood of sessions ages them.
     owner.now_ms += 100 * TEN_MINUTES_MS;
@@ -223,8 +226,21 @@ fn ids_last_ten_minutes_of_the_id_clock_and_are_then_freed() {
     let IdUsage { count, bytes, .. } = owner.shard.id_usage();
     assert!(count == 5_000 && bytes < 32 * count, "{bytes} bytes");
     owner.wait(ID_RETENTION_MS - TEN_MINUTES_MS);
-    assert_eq!(owner.shard.id_usage(), IdUsage::default());
-    assert!(!owner.knows(0) && !owner.shard.has_ids());
+    assert!(owner.shard.id_usage().count <= RECENT_MAX);
+    assert!(!owner.knows(0) && !owner.shard.needs_id_clock());
+    assert!((5_000 - RECENT_MIN..5_000).all(|id| owner.knows(id)));
+}
+
+#[test]
+fn a_quiet_shard_keeps_its_ids_in_few_segments_without_a_running_clock() {
+    let mut owner = filled(0..0);
+    for id in 0..RECENT_MIN {
+        owner.run([id]);
+        assert!(!owner.shard.needs_id_clock());
+        owner.wait(2 * ID_RETENTION_MS);
+    }
+    assert!((0..RECENT_MIN).all(|id| owner.knows(id)));
+    assert!(owner.shard.id_usage().bytes < 40 * RECENT_MIN);
 }
 
 #[test]
@@ -234,7 +250,7 @@ fn a_steady_stream_keeps_only_the_recent_ids() {
         owner.run([second]);
         owner.wait(1000);
         assert!(owner.knows(second.saturating_sub(600)), "{second}");
-        assert!(owner.shard.id_usage().count <= (ID_RETENTION_MS + SEGMENT_OPEN_MS) / 1000);
+        assert!(owner.shard.id_usage().count <= 660);
     }
 }
 
@@ -271,7 +287,7 @@ fn an_incremental_snapshot_holds_only_the_new_ids() {
             assert_eq!(snapshot(&loaded), snapshot(&owner.shard));
         }
     }
-    assert_eq!(owner.shard.id_usage().count, 40);
+    assert!(owner.shard.id_usage().count <= RECENT_MAX);
 }
 
 #[test]
@@ -302,7 +318,8 @@ fn a_split_copies_the_ids_before_the_handoff_and_keeps_their_age() {
         assert_eq!(known, (!is_upper(id), is_upper(id)), "{id}");
     }
     second.wait(ID_RETENTION_MS - TEN_MINUTES_MS);
-    assert!((0..5_020).all(|id| second.knows(id) == (id >= 5_000 && is_upper(id))));
+    assert!(second.shard.id_usage().count <= RECENT_MAX);
+    assert!((5_000..5_020).all(|id| second.knows(id) == is_upper(id)));
 }
 
 #[test]
@@ -312,8 +329,9 @@ fn ids_that_expire_during_a_handoff_do_not_keep_the_receiver_from_opening() {
     split.hand_off();
     split.from.wait(2 * ID_RETENTION_MS);
     split.complete();
+    assert!(first.shard.needs_id_clock());
     first.wait(1);
-    assert!(!first.shard.has_ids());
+    assert!(!first.shard.needs_id_clock());
 }
 
 #[test]
@@ -347,7 +365,7 @@ fn an_aborted_transfer_frees_the_copied_ids() {
 }
 
 #[test]
-fn ids_in_sessions_are_honoured_for_ten_minutes_of_the_id_clock() {
+fn ids_in_sessions_are_honoured_until_they_are_old_and_displaced() {
     let mut owner = filled(0..0);
     let (id, request) = (7_u64, name(7) >> 12);
     let session = owner.shard.lookup_id(5, &key(id), request).session;
@@ -359,9 +377,16 @@ fn ids_in_sessions_are_honoured_for_ten_minutes_of_the_id_clock() {
     };
     owner.apply(vec![session], vec![keep(&key(id), 0, command.into())]);
     owner.wait(5 * TEN_MINUTES_MS);
+    let mut quiet = Owner {
+        shard: owner.shard.clone(),
+        ..owner
+    };
+    quiet.wait(2 * ID_RETENTION_MS);
+    assert!(quiet.knows(id) && !quiet.shard.needs_id_clock());
+    owner.run(100..100 + RECENT_MAX);
     owner.wait(TEN_MINUTES_MS);
     owner.restart();
     assert!(owner.knows(id) && !owner.try_run(id, 0));
     owner.wait(ID_RETENTION_MS - TEN_MINUTES_MS);
-    assert!(!owner.knows(id) && !owner.shard.has_ids());
+    assert!(!owner.knows(id));
 }

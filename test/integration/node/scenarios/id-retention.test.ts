@@ -91,7 +91,7 @@ it("a split of a full shard makes room, and a merge of two full ones loses no id
   for (const [id, result] of more) expect(await send(counters, id, LARGE)).toBe(result);
 });
 
-it("ids expire after ten minutes, which frees their memory and their room", async () => {
+it("all but the latest ids expire after ten minutes, which frees their memory and room", async () => {
   vi.useFakeTimers({
     toFake: ["setTimeout", "clearTimeout", "performance"],
     shouldAdvanceTime: true,
@@ -109,10 +109,11 @@ it("ids expire after ten minutes, which frees their memory and their room", asyn
     }
   };
   await waitUntil(9.8);
-  expect(await send(counters, taken - 1, LARGE)).toBe(taken / KEYS);
+  expect(await send(counters, 0, LARGE)).toBe(1);
   await expect(send(counters, 1e6, 1)).rejects.toMatchObject({ code: "OVERLOADED" });
   await waitUntil(11);
-  expect(await gauge(node, "idempotency_key_bytes")).toBe(0);
+  expect(await gauge(node, "idempotency_key_bytes")).toBeLessThan(5 * 2 ** 20);
+  expect(await send(counters, taken - 400, LARGE)).toBe((taken - 400) / KEYS + 1);
   expect(await send(counters, 1e6, 1)).toBeGreaterThan(taken / KEYS);
 });
 

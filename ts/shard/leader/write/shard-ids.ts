@@ -21,7 +21,7 @@ export const SHARD_ID_BYTES_MAX: number = 256 * 1024 * 1024;
 /** Bytes of new ids after which the shard's usage is read again. */
 const USAGE_CHECK_BYTES = 256 * 1024;
 
-/** The interval at which a shard with ids logs its ID clock. */
+/** The interval at which a shard logs its ID clock while ids wait to expire. */
 export const ID_TICK_MS = 10_000;
 /** The largest step of the ID clock, which bounds the harm of a deposed leader's late entry. */
 const CLOCK_STEP_MS_MAX = 2 * ID_TICK_MS;
@@ -103,7 +103,7 @@ export class ShardIds {
     this.readAt = performance.now();
     this.room = 0;
     this.isStarted = true;
-    if (info?.hasIds) this.scheduleTick();
+    if (info?.needsIdClock) this.scheduleTick();
   }
 
   stop(): void {
@@ -201,10 +201,12 @@ export class ShardIds {
     this.scheduleTick();
   }
 
-  /** Prepares to send a range. Ids in sessions move in one message, so 0.4.0 evicts the excess. */
+  /** Prepares to send a range. Ids in sessions move in one message, so the excess is evicted. */
   beforeSending(senders: Sender[]): void {
-    if (this.usesSegments) return;
-    const info = this.context.engine.lookupId(this.context.group, NO_KEY, 0);
+    const { engine, group } = this.context;
+    // While the clock is needed, they may be younger than ten minutes.
+    if (this.usesSegments && engine.shardInfo(group)?.needsIdClock) return;
+    const info = engine.lookupId(group, NO_KEY, 0);
     if (info !== null) evict(info, senders);
   }
 
@@ -229,11 +231,11 @@ export class ShardIds {
     }, ID_TICK_MS).unref();
   }
 
-  /** Logs the clock, for as long as the shard has ids. */
+  /** Logs the clock, for as long as any ids wait for it. */
   private tick(): void {
     const { engine, group, send } = this.context;
     const info = engine.shardInfo(group);
-    if (!info?.hasIds) return;
+    if (!info?.needsIdClock) return;
     this.scheduleTick();
     this.hasLevel ||= info.idClock > 0;
     // An entry of an earlier term may have been applied after the election.
