@@ -15,6 +15,9 @@ import { Leases } from "../../ts/replica/host/leases.ts";
 import { Replica } from "../../ts/replica/host/replica.ts";
 import { ReplicaContext } from "../../ts/replica/machine/context.ts";
 import { isFinal, Sessions } from "../../ts/replica/machine/sessions.ts";
+import { CachedKey } from "../../ts/shard/cache/cached-key.ts";
+import type { Call } from "../../ts/shard/commands/calls.ts";
+import { Senders } from "../../ts/shard/commands/senders.ts";
 import {
   type Answer,
   type EntrySession,
@@ -22,10 +25,7 @@ import {
   RUN_AGAIN,
   type StepCommand,
 } from "../../ts/shard/format/entry.ts";
-import { CachedKey } from "../../ts/shard/leader/cache/cached-key.ts";
 import { ExpiryScanner } from "../../ts/shard/leader/expiry/expiry.ts";
-import type { Call } from "../../ts/shard/leader/intake/calls.ts";
-import { Senders } from "../../ts/shard/leader/intake/senders.ts";
 import { NativeShard } from "../../ts/shard/leader/native-shard.ts";
 import { CommitRecords } from "../../ts/shard/leader/transactions/commit-records.ts";
 import { KeyLocks } from "../../ts/shard/leader/transactions/key-locks.ts";

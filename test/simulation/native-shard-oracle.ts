@@ -8,9 +8,9 @@ import {
   createStandaloneShard,
   type StandaloneShard,
 } from "../../ts/replica/addon/standalone-shard.ts";
+import { readCommitted } from "../../ts/shard/cache/committed.ts";
 import { readApplyResult } from "../../ts/shard/format/entry.ts";
 import { readLong } from "../../ts/shard/format/fields.ts";
-import { readCommitted } from "../../ts/shard/leader/cache/committed.ts";
 import { alarmTimes } from "../../ts/shard/module/alarms.ts";
 import type { Histories } from "./invariants/histories.ts";
 import type { ExecutionChecker } from "./invariants/serial-execution.ts";

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import type { ValuePerKey } from "../../../ts/index.ts";
-import { ChunkedValue, chunksOf } from "../../../ts/shard/leader/cache/chunked-value.ts";
+import { ChunkedValue, chunksOf } from "../../../ts/shard/cache/chunked-value.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 
 vi.mock("../../../ts/base/limits.ts", async (original) => ({

@@ -6,7 +6,7 @@ import {
   type NextCacheEntry,
   nextCacheModule,
 } from "../../../ts/parts/nextjs/module.ts";
-import { WatchedMap } from "../../../ts/shard/leader/cache/watched-map.ts";
+import { WatchedMap } from "../../../ts/shard/cache/watched-map.ts";
 import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
 
 const START = Date.UTC(2030, 0, 1);

@@ -2,7 +2,7 @@
 import { expect, it, vi } from "vitest";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { newJob } from "../../../ts/parts/queue/job.ts";
-import { chunksOf } from "../../../ts/shard/leader/cache/chunked-value.ts";
+import { chunksOf } from "../../../ts/shard/cache/chunked-value.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { waitUntilDrained } from "./idle-queue.ts";
 import { LEASE, QueueHarness, type TestJob } from "./queue-harness.ts";

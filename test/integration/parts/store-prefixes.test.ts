@@ -3,7 +3,7 @@ import { expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { connect, type Key, openStore, RaftKVError, type Store } from "../../../ts/index.ts";
 import { BulkCommands } from "../../../ts/node/keyspaces/bulk-commands.ts";
 import { queueModule } from "../../../ts/parts/queue/module.ts";
-import type { KeyCache } from "../../../ts/shard/leader/cache/key-cache.ts";
+import type { KeyCache } from "../../../ts/shard/cache/key-cache.ts";
 import { ExpiryScanner } from "../../../ts/shard/leader/expiry/expiry.ts";
 import { Leadership } from "../../../ts/shard/leader/leadership.ts";
 import type { NativeShard } from "../../../ts/shard/leader/native-shard.ts";

@@ -3,7 +3,7 @@ import { expect, it } from "vitest";
 import { openCache, openPresence, openQueue, openSessions } from "../../../ts/parts/index.ts";
 import { newJob } from "../../../ts/parts/queue/job.ts";
 import { readRecord, toRecord } from "../../../ts/parts/queue/record.ts";
-import { chunksOf } from "../../../ts/shard/leader/cache/chunked-value.ts";
+import { chunksOf } from "../../../ts/shard/cache/chunked-value.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { settle } from "./idle-queue.ts";
 import { NO_OUTCOMES, QueueHarness } from "./queue-harness.ts";

@@ -4,20 +4,20 @@ import { Reader } from "../../base/codec/reader.ts";
 import { copyValue, isPrimitive } from "../../base/codec/value.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { ReadLease } from "../../replica/addon/read-lease.ts";
-import { committedOf } from "../../shard/leader/cache/committed.ts";
-import type { CacheEvictor } from "../../shard/leader/cache/key-cache.ts";
+import { committedOf } from "../../shard/cache/committed.ts";
+import type { CacheEvictor } from "../../shard/cache/key-cache.ts";
+import type { KeyIdentity, Shard } from "../../shard/protocol/entry.ts";
+import type { LookupKey } from "../../shard/protocol/hosted-shard.ts";
 import {
   FollowerCache,
   FollowerKey,
   type LeaseHolder,
-} from "../../shard/leader/read/follower-cache.ts";
+} from "../../shard/read-cache/follower-cache.ts";
 import {
   type KeyspaceFollowers,
   LeasedReads,
   type QueryCode,
-} from "../../shard/leader/read/local-reads.ts";
-import type { KeyIdentity, Shard } from "../../shard/protocol/entry.ts";
-import type { LookupKey } from "../../shard/protocol/hosted-shard.ts";
+} from "../../shard/read-cache/local-reads.ts";
 import type { CallSettings } from "../call.ts";
 import { EngineReads, mayWaitForEngine } from "./engine-reads.ts";
 

@@ -13,14 +13,14 @@ import type { KeyHash, NativeEngine } from "../../replica/addon/engine.ts";
 import type { LocalReplicas } from "../../replica/host/host.ts";
 import { type Replica, resultValue } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import type { CacheEvictor } from "../../shard/leader/cache/key-cache.ts";
+import type { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import type { FollowerKey, LeaseHolder } from "../../shard/leader/read/follower-cache.ts";
-import type { KeyspaceFollowers, LocalReads } from "../../shard/leader/read/local-reads.ts";
 import { findEntry, type KeyIndex, type ShardEntry } from "../../shard/protocol/entry.ts";
 import { type HostedShard, isShard, type LookupKey } from "../../shard/protocol/hosted-shard.ts";
 import { isKeyLocked } from "../../shard/protocol/refusals.ts";
 import { shardRead } from "../../shard/protocol/requests.ts";
+import type { FollowerKey, LeaseHolder } from "../../shard/read-cache/follower-cache.ts";
+import type { KeyspaceFollowers, LocalReads } from "../../shard/read-cache/local-reads.ts";
 import {
   afterTurn,
   asError,

@@ -12,9 +12,9 @@ import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import { COMMAND_REFUSAL, ROUTE_GROUP } from "../../replica/addon/frames.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import { Refusal, type Result } from "../../replica/machine/machine.ts";
-import { CachedKey, NOT_FOUND_YET } from "../../shard/leader/cache/cached-key.ts";
-import { Call, type Callers, type EvictedKey } from "../../shard/leader/intake/calls.ts";
-import { IdempotencyKey } from "../../shard/leader/intake/idempotency.ts";
+import { CachedKey, NOT_FOUND_YET } from "../../shard/cache/cached-key.ts";
+import { Call, type Callers, type EvictedKey } from "../../shard/commands/calls.ts";
+import { IdempotencyKey } from "../../shard/commands/idempotency.ts";
 import type { NativeShard } from "../../shard/leader/native-shard.ts";
 import {
   asError,

@@ -1,5 +1,5 @@
 /** Preserves call order per key across retries and routing changes. */
-import { RequestHeap } from "../../shard/leader/write/ordering.ts";
+import { RequestHeap } from "../../shard/commands/ordering.ts";
 import { defaultRoute, type SlowRequest } from "./in-flight.ts";
 
 /**

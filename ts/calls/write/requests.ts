@@ -14,8 +14,8 @@ import {
   RECORD,
   ROUTE_GROUP,
 } from "../../replica/addon/frames.ts";
-import type { CachedKey } from "../../shard/leader/cache/cached-key.ts";
-import { type Call, readArgument } from "../../shard/leader/intake/calls.ts";
+import type { CachedKey } from "../../shard/cache/cached-key.ts";
+import { type Call, readArgument } from "../../shard/commands/calls.ts";
 import { type CallSettings, DEFAULT_CALL } from "../call.ts";
 
 /** Initial size of an outbox chunk. It is small because every queued command ends a chunk. */

@@ -42,7 +42,7 @@ import {
 } from "../../config/options/list-options.ts";
 import { checkWait, type WaitOptions } from "../../config/options/wait-options.ts";
 import { checkWatchOptions, type WatchOptions } from "../../config/options/watch-options.ts";
-import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
+import { CachedKey } from "../../shard/cache/cached-key.ts";
 import type { ClientConnection } from "../client/connection.ts";
 import { checkCall, type DelayCloseOptions } from "../close-delays.ts";
 import type { LookupLimit } from "../core/lookups.ts";

@@ -18,8 +18,8 @@ import {
   NativeMachine,
   type SessionId,
 } from "../../replica/machine/native-machine.ts";
+import { runTracked } from "../../shard/cache/failed-queries.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import { runTracked } from "../../shard/leader/read/reads.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { describeThrown } from "../../shard/module/describe.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";

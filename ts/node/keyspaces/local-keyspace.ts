@@ -11,12 +11,12 @@ import { fingerprintOf } from "../../config/options/fingerprint.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { DeferredCleanup } from "../../replica/host/cleanup.ts";
-import { CachedKey } from "../../shard/leader/cache/cached-key.ts";
+import { CachedKey } from "../../shard/cache/cached-key.ts";
 import type { NativeShard } from "../../shard/leader/native-shard.ts";
-import { KeyspaceFollowers } from "../../shard/leader/read/local-reads.ts";
 import type { Expiry } from "../../shard/module/expiry.ts";
 import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
 import { findEntry, type KeyIndex } from "../../shard/protocol/entry.ts";
+import { KeyspaceFollowers } from "../../shard/read-cache/local-reads.ts";
 import type { Core } from "../core/core.ts";
 import { heapOf } from "../wiring/shard-context.ts";
 

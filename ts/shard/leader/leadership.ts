@@ -7,6 +7,11 @@ import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { ReplicaContext } from "../../replica/machine/context.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
 import { isFinal } from "../../replica/machine/sessions.ts";
+import type { CachedKey } from "../cache/cached-key.ts";
+import type { CommittedKey } from "../cache/committed.ts";
+import type { KeyCache } from "../cache/key-cache.ts";
+import { type Call, encodedKey, parkedArgument, readArgument } from "../commands/calls.ts";
+import { acknowledgeBelow, type Sender, Senders } from "../commands/senders.ts";
 import {
   type Answer,
   AWAITS_TRANSFER,
@@ -25,13 +30,8 @@ import type { ShardObserver } from "../module/observer.ts";
 import type { HostedShard } from "../protocol/hosted-shard.ts";
 import { unreadableRefusal } from "../protocol/refusals.ts";
 import type { ClearCommand, ShardCommand, ShardReply } from "../protocol/requests.ts";
-import type { CachedKey } from "./cache/cached-key.ts";
-import type { CommittedKey } from "./cache/committed.ts";
-import type { KeyCache } from "./cache/key-cache.ts";
 import { AlarmDispatcher, ExpiryScanner, QueryExpiry } from "./expiry/expiry.ts";
-import { type Call, encodedKey, parkedArgument, readArgument } from "./intake/calls.ts";
 import { Intake, OpenTickets } from "./intake/intake.ts";
-import { acknowledgeBelow, type Sender, Senders } from "./intake/senders.ts";
 import { beingMoved } from "./read/reads.ts";
 import { ScanExpiry } from "./read/scan-expiry.ts";
 import type { Subscriptions } from "./read/subscriptions.ts";

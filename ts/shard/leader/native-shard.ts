@@ -1,4 +1,5 @@
 /** The JavaScript side of a shard whose state lives in the engine. */
+
 import { Reader, Writer, writeKey } from "../../base/codec/index.ts";
 import { captureValue, shareCaptured } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -25,6 +26,11 @@ import {
   NativeMachine,
   type SessionId,
 } from "../../replica/machine/native-machine.ts";
+import { CachedKey } from "../cache/cached-key.ts";
+import { type CommittedKey, readCommitted } from "../cache/committed.ts";
+import { restoreOnFailure, runTracked } from "../cache/failed-queries.ts";
+import { type CacheEvictor, KeyCache } from "../cache/key-cache.ts";
+import type { Call, Callers } from "../commands/calls.ts";
 import { noLeader, type StepCommand } from "../format/entry.ts";
 import { alarmModule, CommandRunner } from "../module/command.ts";
 import type { Expiry } from "../module/expiry.ts";
@@ -40,22 +46,12 @@ import { keyLocked } from "../protocol/refusals.ts";
 import type { PlacedReply, ShardReply, StatisticsReply } from "../protocol/requests.ts";
 import { planRestore } from "../protocol/restore.ts";
 import type { HashRange } from "../protocol/status.ts";
-import { CachedKey } from "./cache/cached-key.ts";
-import { type CommittedKey, readCommitted } from "./cache/committed.ts";
-import { type CacheEvictor, KeyCache } from "./cache/key-cache.ts";
+import { KeyLookup } from "../read-cache/key-lookup.ts";
+import { KeyspaceFollowers, LocalReads } from "../read-cache/local-reads.ts";
 import { IndexBuilder } from "./index-builder.ts";
-import type { Call, Callers } from "./intake/calls.ts";
 import { Leadership } from "./leadership.ts";
-import { KeyLookup } from "./read/key-lookup.ts";
 import { ABSENT } from "./read/listing.ts";
-import { KeyspaceFollowers, LocalReads } from "./read/local-reads.ts";
-import {
-  answerRead,
-  beingMoved,
-  expiryPending,
-  restoreOnFailure,
-  runTracked,
-} from "./read/reads.ts";
+import { answerRead, beingMoved, expiryPending } from "./read/reads.ts";
 import { Subscriptions } from "./read/subscriptions.ts";
 import type { ShardContext } from "./shard-context.ts";
 import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";

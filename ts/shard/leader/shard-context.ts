@@ -2,15 +2,15 @@
 
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import type { SessionId } from "../../replica/machine/native-machine.ts";
+import type { CacheEvictor } from "../cache/key-cache.ts";
+import type { Callers, SendResults, Submitter } from "../commands/calls.ts";
 import type { SpooledKeys } from "../protocol/requests.ts";
 import type {
   RecoverRequest,
   ResolveRequest,
   TransactionReply,
 } from "../protocol/transaction-messages.ts";
-import type { CacheEvictor } from "./cache/key-cache.ts";
-import type { Callers, SendResults, Submitter } from "./intake/calls.ts";
-import type { DecodeLimiter } from "./read/key-lookup.ts";
+import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { ProposalPacer } from "./write/pacer.ts";
 import type { IdSettings } from "./write/shard-ids.ts";

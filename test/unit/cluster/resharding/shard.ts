@@ -11,6 +11,7 @@ import {
   type Refusal,
   type Result,
 } from "../../../../ts/replica/machine/machine.ts";
+import { type Committed, committedOf } from "../../../../ts/shard/cache/committed.ts";
 import {
   type Answer,
   type ApplyResult,
@@ -21,7 +22,6 @@ import {
   readApplyResult,
   type StepCommand,
 } from "../../../../ts/shard/format/entry.ts";
-import { type Committed, committedOf } from "../../../../ts/shard/leader/cache/committed.ts";
 import { statusImageOf } from "../../../../ts/shard/leader/shard-status.ts";
 import { RangeCopy } from "../../../../ts/shard/leader/transfer/range-copy.ts";
 import type { CommandContext, ValuePerKey } from "../../../../ts/shard/module/module.ts";

@@ -3,8 +3,8 @@ import { createHash } from "node:crypto";
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { expect, it } from "vitest";
-import { CachedKey } from "../../../../ts/shard/leader/cache/cached-key.ts";
-import { CacheEvictor, KeyCache } from "../../../../ts/shard/leader/cache/key-cache.ts";
+import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
+import { CacheEvictor, KeyCache } from "../../../../ts/shard/cache/key-cache.ts";
 import type { Shard } from "../../../../ts/shard/protocol/entry.ts";
 
 /** Enough memory to cache about 800 keys. */

@@ -4,7 +4,7 @@ import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { ARGUMENT_BYTES_MAX } from "../../../../ts/base/limits.ts";
 import { CommandBuffer } from "../../../../ts/calls/write/requests.ts";
 import { createNode, type ValuePerKey } from "../../../../ts/index.ts";
-import { CachedKey } from "../../../../ts/shard/leader/cache/cached-key.ts";
+import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
 import type { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { bypassFastPath } from "../../../integration/node/support/fast-path.ts";
 import { coreOf } from "../../../integration/node/support/internals.ts";

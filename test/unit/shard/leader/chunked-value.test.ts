@@ -4,9 +4,9 @@ import { expect } from "vitest";
 import { checkStorable } from "../../../../ts/base/codec/storable.ts";
 import { decodeValue, encodeValue } from "../../../../ts/base/codec/value.ts";
 import { CHUNKED_MAP_ENTRIES_MIN } from "../../../../ts/base/limits.ts";
+import { ChunkedValue, chunksOf } from "../../../../ts/shard/cache/chunked-value.ts";
+import { WatchedMap } from "../../../../ts/shard/cache/watched-map.ts";
 import type { ValueChunk } from "../../../../ts/shard/format/entry.ts";
-import { ChunkedValue, chunksOf } from "../../../../ts/shard/leader/cache/chunked-value.ts";
-import { WatchedMap } from "../../../../ts/shard/leader/cache/watched-map.ts";
 
 interface Board {
   title: string;

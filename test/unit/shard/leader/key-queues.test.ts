@@ -4,14 +4,14 @@ import { keyIdentity } from "../../../../ts/base/codec/key.ts";
 import type { ValuePerKey } from "../../../../ts/index.ts";
 import { ReplicaContext } from "../../../../ts/replica/machine/context.ts";
 import { Refusal } from "../../../../ts/replica/machine/machine.ts";
-import { notYet } from "../../../../ts/shard/format/entry.ts";
 import {
   CachedKey,
   KEY_BATCH_FAILURES_MAX,
   KEY_BATCH_FAILURES_PER_MS,
-} from "../../../../ts/shard/leader/cache/cached-key.ts";
-import { Call } from "../../../../ts/shard/leader/intake/calls.ts";
-import { type Sender, Senders } from "../../../../ts/shard/leader/intake/senders.ts";
+} from "../../../../ts/shard/cache/cached-key.ts";
+import { Call } from "../../../../ts/shard/commands/calls.ts";
+import { type Sender, Senders } from "../../../../ts/shard/commands/senders.ts";
+import { notYet } from "../../../../ts/shard/format/entry.ts";
 import { KeyQueues } from "../../../../ts/shard/leader/write/key-queues.ts";
 import { ProposalPacer } from "../../../../ts/shard/leader/write/pacer.ts";
 import {

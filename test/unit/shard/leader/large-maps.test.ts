@@ -2,8 +2,8 @@
 import { expect, it, vi } from "vitest";
 import { objectsDecoded } from "../../../../ts/base/codec/decoder.ts";
 import type { ValuePerKey } from "../../../../ts/index.ts";
-import { HOOK_COPY_ENTRIES_MAX } from "../../../../ts/shard/leader/cache/hook-view.ts";
-import { WatchedMap } from "../../../../ts/shard/leader/cache/watched-map.ts";
+import { HOOK_COPY_ENTRIES_MAX } from "../../../../ts/shard/cache/hook-view.ts";
+import { WatchedMap } from "../../../../ts/shard/cache/watched-map.ts";
 import { openNode } from "../../../integration/node/support/nodes.ts";
 import { eventually } from "../../../integration/node/support/waiting.ts";
 

@@ -6,13 +6,13 @@ import {
   READ_LEASE_SLOTS,
   ReadLease,
 } from "../../../../ts/replica/addon/read-lease.ts";
-import { CacheEvictor } from "../../../../ts/shard/leader/cache/key-cache.ts";
+import { CacheEvictor } from "../../../../ts/shard/cache/key-cache.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
-import { DecodeLimiter } from "../../../../ts/shard/leader/read/key-lookup.ts";
-import { KeyspaceFollowers } from "../../../../ts/shard/leader/read/local-reads.ts";
 import type { ShardContext } from "../../../../ts/shard/leader/shard-context.ts";
 import { UNINITIALIZED_INFO } from "../../../../ts/shard/leader/shard-status.ts";
 import { ProposalPacer } from "../../../../ts/shard/leader/write/pacer.ts";
+import { DecodeLimiter } from "../../../../ts/shard/read-cache/key-lookup.ts";
+import { KeyspaceFollowers } from "../../../../ts/shard/read-cache/local-reads.ts";
 import { sleep } from "../../../integration/node/support/waiting.ts";
 
 const NOW = 1_700_000_000_000;

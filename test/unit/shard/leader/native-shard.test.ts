@@ -7,14 +7,14 @@ import type { ValuePerKey } from "../../../../ts/index.ts";
 import type { NativeEngine } from "../../../../ts/replica/addon/engine-types.ts";
 import { toEventBuffer } from "../../../../ts/replica/addon/event-buffer.ts";
 import { EVENT, EVENT_TYPE } from "../../../../ts/replica/addon/frames.ts";
+import { CacheEvictor } from "../../../../ts/shard/cache/key-cache.ts";
 import { readLong } from "../../../../ts/shard/format/fields.ts";
-import { CacheEvictor } from "../../../../ts/shard/leader/cache/key-cache.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
-import { DecodeLimiter } from "../../../../ts/shard/leader/read/key-lookup.ts";
 import { UNINITIALIZED_INFO } from "../../../../ts/shard/leader/shard-status.ts";
 import { LoadedValues } from "../../../../ts/shard/leader/transactions/loaded-values.ts";
 import { ProposalPacer } from "../../../../ts/shard/leader/write/pacer.ts";
 import { shardRead } from "../../../../ts/shard/protocol/requests.ts";
+import { DecodeLimiter } from "../../../../ts/shard/read-cache/key-lookup.ts";
 import { eventFrames } from "../../../simulation/frames.ts";
 import { entryOf, type SentCommand } from "../../replica/host/support.ts";
 

@@ -4,8 +4,8 @@
 import { expect, it } from "vitest";
 import type { CommandContext, ValuePerKey } from "../../../../ts/index.ts";
 import { ReplicaContext } from "../../../../ts/replica/machine/context.ts";
-import { CachedKey } from "../../../../ts/shard/leader/cache/cached-key.ts";
-import { Call } from "../../../../ts/shard/leader/intake/calls.ts";
+import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
+import { Call } from "../../../../ts/shard/commands/calls.ts";
 import { Executor, type ExecutorContext } from "../../../../ts/shard/leader/write/executor.ts";
 import { CommandRunner } from "../../../../ts/shard/module/command.ts";
 import { openNode } from "../../../integration/node/support/nodes.ts";

@@ -1,7 +1,7 @@
 /** Compares the request heap with a plain Set. */
 import { fc, test } from "@fast-check/vitest";
 import { expect } from "vitest";
-import { RequestHeap } from "../../../../ts/shard/leader/write/ordering.ts";
+import { RequestHeap } from "../../../../ts/shard/commands/ordering.ts";
 
 const step = fc.tuple(
   fc.constantFrom("add", "add", "delete", "take"),

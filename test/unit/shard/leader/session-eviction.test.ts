@@ -9,7 +9,7 @@ import { COMMAND_REFUSAL, EVENT, EVENT_TYPE } from "../../../../ts/replica/addon
 import { settleResults } from "../../../../ts/replica/host/forwarded-results.ts";
 import { type Replica, resultValue } from "../../../../ts/replica/host/replica.ts";
 import type { EncodedResult, Result } from "../../../../ts/replica/machine/machine.ts";
-import { SENDERS_PER_SWEEP, Senders } from "../../../../ts/shard/leader/intake/senders.ts";
+import { SENDERS_PER_SWEEP, Senders } from "../../../../ts/shard/commands/senders.ts";
 import { bypassFastPath } from "../../../integration/node/support/fast-path.ts";
 import { coreOf } from "../../../integration/node/support/internals.ts";
 import { openNode, scratchDirectory } from "../../../integration/node/support/nodes.ts";

@@ -1,7 +1,7 @@
 /** An unchanged object is not written to the log again. */
 import { expect, it, vi } from "vitest";
 import type { RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
-import { CachedKey } from "../../../../ts/shard/leader/cache/cached-key.ts";
+import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
 import { coreOf } from "../../../integration/node/support/internals.ts";
 import { openNode, scratchDirectory } from "../../../integration/node/support/nodes.ts";
 

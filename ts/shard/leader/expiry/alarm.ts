@@ -1,9 +1,9 @@
 /** Fires one alarm. It is the only command in its batch, and is rescheduled if it fails. */
 import { Refusal } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { AlarmPrecedence } from "../../cache/key-extras.ts";
+import { Call } from "../../commands/calls.ts";
 import { type Alarm, postponeAlarm, withoutAlarm } from "../../module/alarms.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { AlarmPrecedence } from "../cache/key-extras.ts";
-import { Call } from "../intake/calls.ts";
 import type { Executor } from "../write/executor.ts";
 
 /** How often, and for how long, chained alarms may run ahead of commands queued earlier. */

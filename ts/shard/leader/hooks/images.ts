@@ -1,6 +1,9 @@
 /** Captures before and after images of commands, and passes them to the leader hook on commit. */
 import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
 import { EncodedResult } from "../../../replica/machine/machine.ts";
+import type { CachedKey, Savepoint } from "../../cache/cached-key.ts";
+import type { HookView } from "../../cache/hook-view.ts";
+import { type Call, encodedArgument, type HookImage, readArgument } from "../../commands/calls.ts";
 import {
   type Alarms,
   decodeStoredValue,
@@ -8,9 +11,6 @@ import {
   withAlarms,
 } from "../../module/alarms.ts";
 import type { ShardObserver } from "../../module/observer.ts";
-import type { CachedKey, Savepoint } from "../cache/cached-key.ts";
-import type { HookView } from "../cache/hook-view.ts";
-import { type Call, encodedArgument, type HookImage, readArgument } from "../intake/calls.ts";
 
 /** Builds the hook image of the last command. The key's value must have been captured. */
 export function hookImageOf(

@@ -10,12 +10,12 @@ import {
 import { readVarint } from "../../../base/codec/reader.ts";
 import { TAG } from "../../../base/codec/tags.ts";
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
+import { ChunkedValue } from "../../cache/chunked-value.ts";
+import { HookView } from "../../cache/hook-view.ts";
 import type { EntryWriter, ValueChunk } from "../../format/entry.ts";
 import { readAmount, readLong, readSized } from "../../format/fields.ts";
 import { decodeStoredValue } from "../../module/alarms.ts";
 import type { HookCall, ShardObserver } from "../../module/observer.ts";
-import { ChunkedValue } from "../cache/chunked-value.ts";
-import { HookView } from "../cache/hook-view.ts";
 
 /** Longest delay before the delivery of a hook event is recorded in the log. */
 export const HOOK_DELIVERED_MS_MAX = 500;

@@ -6,8 +6,14 @@ import { BATCH, ENTRY, FLAG_HOST, RECORD, RUN } from "../../../replica/addon/fra
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
 import type { Result } from "../../../replica/machine/machine.ts";
 import type { EventBytes } from "../../../replica/machine/native-machine.ts";
-import { type Call, readCall, type SendResults, type Submitter, Ticket } from "./calls.ts";
-import { acknowledgeBelow, type Sender, type Senders } from "./senders.ts";
+import {
+  type Call,
+  readCall,
+  type SendResults,
+  type Submitter,
+  Ticket,
+} from "../../commands/calls.ts";
+import { acknowledgeBelow, type Sender, type Senders } from "../../commands/senders.ts";
 
 /** Results for another node wait one to two of these intervals for the rest of their entry. */
 const RESULTS_FLUSH_MS = 100;

@@ -22,6 +22,7 @@ import {
   type Result,
 } from "../../../replica/machine/machine.ts";
 import { packAnswer } from "../../../replica/machine/result.ts";
+import { type CommittedKey, committedOf } from "../../cache/committed.ts";
 import { notYet } from "../../format/entry.ts";
 import { ALARM } from "../../module/expiry.ts";
 import type { ShardEntry } from "../../protocol/entry.ts";
@@ -34,7 +35,6 @@ import type {
   ListReply,
 } from "../../protocol/requests.ts";
 import type { HashRange } from "../../protocol/status.ts";
-import { type CommittedKey, committedOf } from "../cache/committed.ts";
 
 /** The shard that is listed. */
 export interface ListedShard {

@@ -29,6 +29,9 @@ import {
   Refusal,
   type Result,
 } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { CommittedKey } from "../../cache/committed.ts";
+import type { CacheEvictor } from "../../cache/key-cache.ts";
 import { describeThrown } from "../../module/describe.ts";
 import type { ShardEntry } from "../../protocol/entry.ts";
 import type { HostedShard, LookupKey } from "../../protocol/hosted-shard.ts";
@@ -44,13 +47,9 @@ import type {
   ValueRead,
   ValueReply,
 } from "../../protocol/requests.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import { type CommittedKey, readCommitted } from "../cache/committed.ts";
-import type { CacheEvictor } from "../cache/key-cache.ts";
-import { QueryAccess } from "../cache/watched-map.ts";
+import type { KeyLookup } from "../../read-cache/key-lookup.ts";
 import { statusImageOf } from "../shard-status.ts";
 import type { RangeCopy } from "../transfer/range-copy.ts";
-import type { KeyLookup } from "./key-lookup.ts";
 import { checkListRead, isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
 import { checkSelection, readCount } from "./selection.ts";
 import type { Subscriptions } from "./subscriptions.ts";
@@ -406,43 +405,4 @@ function keysOf(page: Buffer, end: number): KeysReply {
     keys.push(readKey(reader));
   }
   return { type: "keys", keys, next: page.readUInt32LE(0), end };
-}
-
-/** Runs a query on a chunked value and tracks the entries that it accesses. */
-export function runTracked(engine: NativeEngine, key: CachedKey, query: () => unknown): unknown {
-  const access = new QueryAccess();
-  return restoreOnFailure(engine, key, access.during(query), access);
-}
-
-/**
- * Passes a query's answer through, restoring the value if the query failed. Queries receive the
- * cached value itself, so a failed one may have mutated it. With access tracking, only the accessed
- * chunks need checking.
- */
-export function restoreOnFailure(
-  engine: NativeEngine,
-  key: CachedKey,
-  answer: unknown,
-  access?: QueryAccess,
-): unknown {
-  if (answer instanceof Refusal && answer.code === "QUERY_FAILED")
-    restoreValue(engine, key, access?.entries ?? null);
-  return answer;
-}
-
-function restoreValue(engine: NativeEngine, key: CachedKey, lent: QueryAccess["entries"]): void {
-  const { former, chunked } = key;
-  if (key.first !== null) {
-    key.former = former?.chunked?.repair(lent) ? { ...former, value: former.chunked.root } : null;
-  } else if (chunked?.repair(lent)) {
-    key.value = chunked.root;
-  } else if (key.isIdle) {
-    key.unload();
-  } else {
-    // Keep the expiry time: a TTL extension may be in flight.
-    const committed = readCommitted(engine, key.shard.group, key.encoded);
-    key.value = committed.value;
-    key.chunked = committed.chunked;
-    key.savepoint = null;
-  }
 }

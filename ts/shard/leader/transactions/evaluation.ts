@@ -10,6 +10,7 @@ import {
   type Result,
 } from "../../../replica/machine/machine.ts";
 import { type PackedAnswer, packAnswer } from "../../../replica/machine/result.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { describeThrown } from "../../module/describe.ts";
 import { type LoadCounter, queryContext, runQueryWithExpiry } from "../../module/query.ts";
@@ -22,7 +23,6 @@ import {
   retryFor,
   type TransactionReply,
 } from "../../protocol/transaction-messages.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
 import type { QueryExpiry } from "../expiry/expiry.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
 import { type CommandEnvironment, type Draft, StagedKey } from "./staged-key.ts";

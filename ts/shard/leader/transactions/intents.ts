@@ -1,11 +1,12 @@
 /** The leader's view of a shard's intents, and their recovery when no resolve arrives. */
+
+import type { CachedKey } from "../../cache/cached-key.ts";
 import {
   type AttemptId,
   attemptName,
   type Home,
   type Participant,
 } from "../../protocol/transaction-messages.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
 import type { TransactionPeers } from "../shard-context.ts";
 import type { KeyHold } from "./key-locks.ts";
 import type { StagedKey } from "./staged-key.ts";

@@ -1,6 +1,6 @@
 /** The keys that transactions hold on a shard's leader, and the reads that wait for them. */
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { Call } from "../intake/calls.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { Call } from "../../commands/calls.ts";
 import { KeyClaim } from "../write/key-claim.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
 

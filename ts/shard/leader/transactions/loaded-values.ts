@@ -1,5 +1,5 @@
 /** Limits the existing values that one transaction loads on a node. */
-import type { CachedKey } from "../cache/cached-key.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
 
 /** The most keys that a transaction may have fit the smallest limit at this weight. */
 const COUNTED_BYTES_MIN: number = 16 * 1024;

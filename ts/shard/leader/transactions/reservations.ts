@@ -1,5 +1,5 @@
 /** The keys that coordinators hold on a leader between their requests. */
-import type { CachedKey } from "../cache/cached-key.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
 
 /** A reservation that is not renewed for this long has lost its coordinator. */

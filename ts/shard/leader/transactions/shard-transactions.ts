@@ -8,6 +8,8 @@ import { isClientNode } from "../../../base/limits.ts";
 import type { KeyHash, NativeEngine } from "../../../replica/addon/engine-types.ts";
 import type { SessionId } from "../../../replica/machine/native-machine.ts";
 import type { PackedAnswer } from "../../../replica/machine/result.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { KeyCache } from "../../cache/key-cache.ts";
 import type { EntryWriter } from "../../format/entry.ts";
 import { writeSizedValue } from "../../format/fields.ts";
 import {
@@ -35,8 +37,6 @@ import {
   type TransactionRequest,
   UNKNOWN,
 } from "../../protocol/transaction-messages.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { KeyCache } from "../cache/key-cache.ts";
 import type { TransactionPeers } from "../shard-context.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
 import { CommitRecords } from "./commit-records.ts";

@@ -4,6 +4,9 @@ import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value
 import { CHUNKED_VALUE_BYTES_MIN } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
 import { EncodedResult, type Refusal, type Result } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import { type ChunkedValue, chunksOf } from "../../cache/chunked-value.ts";
+import { NOBODY } from "../../commands/senders.ts";
 import { CHAINED_BASE, type Change, type Content, type EntryWriter } from "../../format/entry.ts";
 import {
   type Alarms,
@@ -14,9 +17,6 @@ import {
 } from "../../module/alarms.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import { type ChunkedValue, chunksOf } from "../cache/chunked-value.ts";
-import { NOBODY } from "../intake/senders.ts";
 import { unstorable } from "../write/executor.ts";
 
 /** The effect of one command, or of several if no hook needs them apart. */

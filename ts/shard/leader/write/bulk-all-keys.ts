@@ -1,10 +1,10 @@
 /** One step of `commandOnAllKeys`: runs a command on a page of keys. */
 import type { Page } from "../../../replica/addon/pages.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { Call } from "../../commands/calls.ts";
 import type { ShardCommand } from "../../protocol/requests.ts";
 import { isRange } from "../../protocol/status.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { Call } from "../intake/calls.ts";
 import { applyBulk, type BulkOperationsContext, confirm, resultOf } from "./bulk-entries.ts";
 import { BulkTally } from "./bulk-tally.ts";
 

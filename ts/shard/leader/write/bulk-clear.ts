@@ -3,12 +3,12 @@ import { identityOfEncoded } from "../../../base/codec/key.ts";
 import { isClientNode } from "../../../base/limits.ts";
 import type { MaybePromise } from "../../../replica/addon/pages.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
+import { readCommitted } from "../../cache/committed.ts";
+import type { Call } from "../../commands/calls.ts";
 import { type Answer, notYet } from "../../format/entry.ts";
 import { ALARM } from "../../module/expiry.ts";
 import { clearDenied } from "../../protocol/refusals.ts";
 import type { ClearCommand } from "../../protocol/requests.ts";
-import { readCommitted } from "../cache/committed.ts";
-import type { Call } from "../intake/calls.ts";
 import {
   checkSelection,
   type SelectedKey,

@@ -3,14 +3,14 @@ import { Reader } from "../../../base/codec/reader.ts";
 import { encodeValue } from "../../../base/codec/value.ts";
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { EncodedResult, type Refusal, type Result } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { KeyCache } from "../../cache/key-cache.ts";
+import type { Call } from "../../commands/calls.ts";
 import { readAnswer, stale } from "../../format/entry.ts";
 import type { ValuePerKey } from "../../module/module.ts";
 import type { ShardObserver } from "../../module/observer.ts";
 import type { SelectedReply, ShardReply } from "../../protocol/requests.ts";
 import type { HashRange } from "../../protocol/status.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { KeyCache } from "../cache/key-cache.ts";
-import type { Call } from "../intake/calls.ts";
 import type { LocalSpool } from "../shard-context.ts";
 import type { KeyQueues } from "./key-queues.ts";
 

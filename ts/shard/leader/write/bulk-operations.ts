@@ -1,10 +1,10 @@
 /** Schedules a shard's bulk operations: commands on all keys, `clear` and restores. */
 import type { MaybePromise } from "../../../replica/addon/pages.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
+import type { Call } from "../../commands/calls.ts";
 import { keyLocked } from "../../protocol/refusals.ts";
 import type { ClearCommand, ShardCommand } from "../../protocol/requests.ts";
 import { NOTHING_PLACED, type PlaceCommand } from "../../protocol/restore.ts";
-import type { Call } from "../intake/calls.ts";
 import { beingMoved } from "../read/reads.ts";
 import {
   type AllWithinCommand,

@@ -1,6 +1,8 @@
 /** One step of a restore or an import: writes a batch of backup entries. */
 import { LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { Call } from "../../commands/calls.ts";
 import type { EntryImage } from "../../protocol/entry-codec.ts";
 import {
   isExpired,
@@ -8,8 +10,6 @@ import {
   type PlaceCommand,
   planRestore,
 } from "../../protocol/restore.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { Call } from "../intake/calls.ts";
 import { applyBulk, type BulkOperationsContext, resultOf } from "./bulk-entries.ts";
 
 /** Returns `false` if it must run again after the work that it has just started. */

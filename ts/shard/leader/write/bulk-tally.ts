@@ -3,10 +3,10 @@ import { encodeToScratch, encodeValue, isPrimitive } from "../../../base/codec/v
 import type { KeyFailure } from "../../../base/errors.ts";
 import { BULK_FAILURES_MAX, MUTATION_BYTES_MAX } from "../../../base/limits.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
+import type { CachedKey, Savepoint } from "../../cache/cached-key.ts";
+import type { Call } from "../../commands/calls.ts";
 import type { BulkCounts } from "../../protocol/requests.ts";
-import type { CachedKey, Savepoint } from "../cache/cached-key.ts";
 import { hookImageBytes } from "../hooks/images.ts";
-import type { Call } from "../intake/calls.ts";
 import { discardBatch, unstorable } from "./executor.ts";
 
 /**

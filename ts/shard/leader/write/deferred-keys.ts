@@ -6,8 +6,8 @@ import {
   type Task,
   UNBLOCKED_SLICE_MS,
 } from "../../../base/flow/scheduler.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { Call } from "../intake/calls.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { Call } from "../../commands/calls.ts";
 
 /** Unblocked commands come from any node, so they count as one additional sender. */
 const UNBLOCKED = "unblocked";

@@ -1,9 +1,9 @@
 /** Collects the sessions that a shard's next log entry must list. */
 
 import { isClientNode } from "../../../base/limits.ts";
+import type { Call } from "../../commands/calls.ts";
+import type { Sender } from "../../commands/senders.ts";
 import type { EntryWriter } from "../../format/entry.ts";
-import type { Call } from "../intake/calls.ts";
-import type { Sender } from "../intake/senders.ts";
 
 /** An entry lists at most 1,024 sessions. This leaves room for those that the leader adds itself. */
 const SENDERS_PER_ENTRY_MAX = 256;

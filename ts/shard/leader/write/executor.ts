@@ -5,6 +5,14 @@ import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value
 import { CHUNKED_VALUE_BYTES_MIN, LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
 import { estimateResultBytes, Refusal, type Result } from "../../../replica/machine/machine.ts";
+import type { CachedKey, Savepoint } from "../../cache/cached-key.ts";
+import { chunksOf } from "../../cache/chunked-value.ts";
+import type { Committed } from "../../cache/committed.ts";
+import { HookView } from "../../cache/hook-view.ts";
+import { encodedWeight } from "../../cache/weight.ts";
+import { type Call, lentArgument, readArgument } from "../../commands/calls.ts";
+import type { IdempotencyKey } from "../../commands/idempotency.ts";
+import { BatchIndex } from "../../commands/ordering.ts";
 import { CHAINED_BASE, type ChunkPatch, type EntryWriter, RUN_AGAIN } from "../../format/entry.ts";
 import { type Alarms, encodeExpiryField, withAlarms } from "../../module/alarms.ts";
 import type { CommandRunner } from "../../module/command.ts";
@@ -12,15 +20,7 @@ import { describeThrown } from "../../module/describe.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
 import type { ShardObserver } from "../../module/observer.ts";
 import { unreadableRefusal, WITHDRAWN } from "../../protocol/refusals.ts";
-import type { CachedKey, Savepoint } from "../cache/cached-key.ts";
-import { chunksOf } from "../cache/chunked-value.ts";
-import type { Committed } from "../cache/committed.ts";
-import { HookView } from "../cache/hook-view.ts";
-import { encodedWeight } from "../cache/weight.ts";
 import { hookImageBytes, hookImageOf } from "../hooks/images.ts";
-import { type Call, lentArgument, readArgument } from "../intake/calls.ts";
-import type { IdempotencyKey } from "../intake/idempotency.ts";
-import { BatchIndex } from "./ordering.ts";
 import type { ShardIds } from "./shard-ids.ts";
 
 /** Time spent rolling back failed commands after which later ones wait for the next batch. */

@@ -1,7 +1,7 @@
 /** A transaction's place in a key's queue. */
-import type { CachedKey } from "../cache/cached-key.ts";
-import { Call } from "../intake/calls.ts";
-import { NOBODY } from "../intake/senders.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import { Call } from "../../commands/calls.ts";
+import { NOBODY } from "../../commands/senders.ts";
 
 /**
  * Queues with the key's commands, so that neither starves the other. When its turn comes, the key

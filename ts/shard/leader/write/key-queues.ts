@@ -5,6 +5,15 @@ import type { NativeEngine, UnacknowledgedResults } from "../../../replica/addon
 import { Refusal, type Result } from "../../../replica/machine/machine.ts";
 import { isFinal } from "../../../replica/machine/sessions.ts";
 import {
+  AsyncLoader,
+  type AsyncLoaderContext,
+  CachedKey,
+  ValueLoader,
+} from "../../cache/cached-key.ts";
+import type { Committed } from "../../cache/committed.ts";
+import type { Call } from "../../commands/calls.ts";
+import { acknowledgeBelow, type Sender, sessionIn } from "../../commands/senders.ts";
+import {
   type Answer,
   AWAITS_TRANSFER,
   answersIn,
@@ -16,19 +25,10 @@ import {
 } from "../../format/entry.ts";
 import { nextDueTime } from "../../module/alarms.ts";
 import type { ShardObserver } from "../../module/observer.ts";
-import {
-  AsyncLoader,
-  type AsyncLoaderContext,
-  CachedKey,
-  ValueLoader,
-} from "../cache/cached-key.ts";
-import type { Committed } from "../cache/committed.ts";
 import { type AlarmContext, fireAlarm } from "../expiry/alarm.ts";
 import { changesIn, notifyCommand, notifyExpiry } from "../hooks/images.ts";
 import { DeliveryMark, deliverPending } from "../hooks/pending-events.ts";
 import { HookRetryQueue } from "../hooks/retry-queue.ts";
-import type { Call } from "../intake/calls.ts";
-import { acknowledgeBelow, type Sender, sessionIn } from "../intake/senders.ts";
 import { BulkTally } from "./bulk-tally.ts";
 import { DeferredKeys } from "./deferred-keys.ts";
 import { EntrySessions } from "./entry-sessions.ts";

@@ -1,10 +1,10 @@
 /** A shard's proposals in flight, and the backpressure that bounds them. */
 import { LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
 import type { Refusal } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { CacheEvictor } from "../../cache/key-cache.ts";
+import type { Call } from "../../commands/calls.ts";
 import type { Effect, EntryWriter } from "../../format/entry.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { CacheEvictor } from "../cache/key-cache.ts";
-import type { Call } from "../intake/calls.ts";
 
 /** Bytes of values that a shard admits between two commits, however full the heap is. */
 export const ADMITTED_BYTES_MIN: number = 256 * 1024;

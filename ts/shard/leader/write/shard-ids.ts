@@ -1,6 +1,9 @@
 /** The leader's part in storing idempotency keys. The counterpart is `crates/state/src/ids/`. */
 import type { NativeEngine, NativeShardInfo } from "../../../replica/addon/engine-types.ts";
 import type { Result } from "../../../replica/machine/machine.ts";
+import type { CachedKey } from "../../cache/cached-key.ts";
+import type { IdempotencyKey } from "../../commands/idempotency.ts";
+import { type Sender, sessionIn } from "../../commands/senders.ts";
 import {
   CHAINED_BASE,
   type EntryWriter,
@@ -9,9 +12,6 @@ import {
   RUN_AGAIN,
 } from "../../format/entry.ts";
 import { idsFull } from "../../protocol/refusals.ts";
-import type { CachedKey } from "../cache/cached-key.ts";
-import type { IdempotencyKey } from "../intake/idempotency.ts";
-import { type Sender, sessionIn } from "../intake/senders.ts";
 
 /** The feature level from which shards store ids in segments and keep them for ten minutes. */
 export const ID_SEGMENTS_LEVEL = 4;

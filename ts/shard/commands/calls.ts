@@ -1,33 +1,33 @@
 /** A command on the leader (`Call`), and the reply handle of forwarded commands (`Ticket`). */
-import { readCommandId } from "../../../base/codec/command-id.ts";
-import { Reader } from "../../../base/codec/reader.ts";
-import { TAG } from "../../../base/codec/tags.ts";
+import { readCommandId } from "../../base/codec/command-id.ts";
+import { Reader } from "../../base/codec/reader.ts";
+import { TAG } from "../../base/codec/tags.ts";
 import {
   copyCaptured,
   copyUnlessShared,
   encodeCaptured,
   readValue,
-} from "../../../base/codec/value.ts";
-import { ANSWER_BYTES } from "../../../base/limits.ts";
-import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
+} from "../../base/codec/value.ts";
+import { ANSWER_BYTES } from "../../base/limits.ts";
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import {
   FLAG_RETRY,
   FLAG_STAMP,
   KEY_LENGTH_MASK,
   RECORD,
   RUN_OUTCOME,
-} from "../../../replica/addon/frames.ts";
-import { estimateResultBytes, Refusal, type Result } from "../../../replica/machine/machine.ts";
+} from "../../replica/addon/frames.ts";
+import { estimateResultBytes, Refusal, type Result } from "../../replica/machine/machine.ts";
 import {
   encodeResults,
   type PackedAnswer,
   type PackedResult,
   packAnswer,
   unpackResult,
-} from "../../../replica/machine/result.ts";
-import { isFinal } from "../../../replica/machine/sessions.ts";
-import type { Change, Content } from "../../format/entry.ts";
-import type { ShardEntry } from "../../protocol/entry.ts";
+} from "../../replica/machine/result.ts";
+import { isFinal } from "../../replica/machine/sessions.ts";
+import type { Change, Content } from "../format/entry.ts";
+import type { ShardEntry } from "../protocol/entry.ts";
 import { IdempotencyKey } from "./idempotency.ts";
 import { acknowledgeBelow, NOBODY, type Sender } from "./senders.ts";
 

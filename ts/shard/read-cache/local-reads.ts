@@ -1,23 +1,23 @@
 /** Answers linearizable queries under a read lease. */
 
-import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
-import { LEASE_TICK_MS } from "../../../replica/addon/frames.ts";
-import type { ReadLease } from "../../../replica/addon/read-lease.ts";
-import { Refusal } from "../../../replica/machine/machine.ts";
-import { nextDueTime } from "../../module/alarms.ts";
-import type { Expiry } from "../../module/expiry.ts";
-import type { ValuePerKey } from "../../module/module.ts";
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
+import { LEASE_TICK_MS } from "../../replica/addon/frames.ts";
+import type { ReadLease } from "../../replica/addon/read-lease.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
+import { restoreOnFailure, runTracked } from "../cache/failed-queries.ts";
+import { nextDueTime } from "../module/alarms.ts";
+import type { Expiry } from "../module/expiry.ts";
+import type { ValuePerKey } from "../module/module.ts";
 import {
   isInExpiringQuery,
   type LoadCounter,
   queryContext,
   runQuery,
   runQueryWithExpiry,
-} from "../../module/query.ts";
-import type { HostedShard, LookupKey } from "../../protocol/hosted-shard.ts";
+} from "../module/query.ts";
+import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
 import type { FollowerIndex, FollowerKey, LeaseHolder } from "./follower-cache.ts";
 import type { KeyLookup } from "./key-lookup.ts";
-import { restoreOnFailure, runTracked } from "./reads.ts";
 
 /** Reads per second of one shard from which a process asks for a lease. */
 export const LEASE_READS_PER_SECOND_MIN = 50;

@@ -1,6 +1,6 @@
 /** Change tracking for the Maps of a chunked value. */
-import { ignorePrivateFields } from "../../../base/codec/private-state.ts";
-import { detachString } from "../../../base/codec/text.ts";
+import { ignorePrivateFields } from "../../base/codec/private-state.ts";
+import { detachString } from "../../base/codec/text.ts";
 
 /** A query that accesses more entries than this counts as accessing all. */
 const ACCESSED_MAX = 16;

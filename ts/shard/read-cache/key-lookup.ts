@@ -1,13 +1,13 @@
 /** Loads and caches keys for queries, on leaders and followers. */
-import { keyIdentity, Reader, readKey } from "../../../base/codec/index.ts";
-import { TurnBudget } from "../../../base/flow/budget.ts";
-import { CHUNKED_VALUE_BYTES_MIN } from "../../../base/limits.ts";
-import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
-import type { KeyIdentity, Shard } from "../../protocol/entry.ts";
-import type { LookupKey } from "../../protocol/hosted-shard.ts";
+import { keyIdentity, Reader, readKey } from "../../base/codec/index.ts";
+import { TurnBudget } from "../../base/flow/budget.ts";
+import { CHUNKED_VALUE_BYTES_MIN } from "../../base/limits.ts";
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { CachedKey } from "../cache/cached-key.ts";
 import { type Committed, chunkCount, committedOf } from "../cache/committed.ts";
 import type { CacheEvictor, KeyCache } from "../cache/key-cache.ts";
+import type { KeyIdentity, Shard } from "../protocol/entry.ts";
+import type { LookupKey } from "../protocol/hosted-shard.ts";
 import { FollowerCache, type FollowerIndex, FollowerKey } from "./follower-cache.ts";
 
 /** Chunks decoded for queries in one event-loop turn before further values have to wait. */

@@ -1,7 +1,7 @@
 /** Data structures that keep each sender's commands on a key in call order. */
 
-import type { Call } from "../intake/calls.ts";
-import type { Sender } from "../intake/senders.ts";
+import type { Call } from "./calls.ts";
+import type { Sender } from "./senders.ts";
 
 /**
  * The rejected commands on one key whose retries are outstanding. Later commands from the same

@@ -1,9 +1,9 @@
 /** The decoded values that a follower or a client keeps for queries. */
-import type { NativeEngine, TrackedRecord } from "../../../replica/addon/engine-types.ts";
-import type { KeyIdentity } from "../../protocol/entry.ts";
+import type { NativeEngine, TrackedRecord } from "../../replica/addon/engine-types.ts";
 import { CachedKey, type KeyHolder } from "../cache/cached-key.ts";
 import { applyPatch, type Committed, committedOf } from "../cache/committed.ts";
 import type { CacheEvictor } from "../cache/key-cache.ts";
+import type { KeyIdentity } from "../protocol/entry.ts";
 
 /** Answers linearizable queries on a shard's cached keys, under a read lease. */
 export interface LeaseHolder {

@@ -1,15 +1,15 @@
 /** A cached key, and how its value is loaded, saved and rolled back. */
-import { largeMapsEncoded } from "../../../base/codec/encoder.ts";
-import { writeIdentity } from "../../../base/codec/key.ts";
-import { TAG } from "../../../base/codec/tags.ts";
-import { decodeValue, encodeToScratch, isPrimitive } from "../../../base/codec/value.ts";
-import { copyBytes, hasBytes, Writer } from "../../../base/codec/writer.ts";
-import { scheduler } from "../../../base/flow/scheduler.ts";
-import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
-import type { Change } from "../../format/entry.ts";
-import type { Alarm, Alarms } from "../../module/alarms.ts";
-import type { Call } from "../intake/calls.ts";
-import { AwaitedRetries } from "../write/ordering.ts";
+import { largeMapsEncoded } from "../../base/codec/encoder.ts";
+import { writeIdentity } from "../../base/codec/key.ts";
+import { TAG } from "../../base/codec/tags.ts";
+import { decodeValue, encodeToScratch, isPrimitive } from "../../base/codec/value.ts";
+import { copyBytes, hasBytes, Writer } from "../../base/codec/writer.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
+import type { Call } from "../commands/calls.ts";
+import { AwaitedRetries } from "../commands/ordering.ts";
+import type { Change } from "../format/entry.ts";
+import type { Alarm, Alarms } from "../module/alarms.ts";
 import {
   type Committed,
   type CommittedKey,

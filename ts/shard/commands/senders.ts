@@ -1,8 +1,8 @@
 /** The leader's view of client sessions. */
 
-import { REQUESTS_IN_FLIGHT_MAX } from "../../../base/limits.ts";
-import type { SessionId } from "../../../replica/machine/native-machine.ts";
-import type { EntrySession, StampRange } from "../../format/entry.ts";
+import { REQUESTS_IN_FLIGHT_MAX } from "../../base/limits.ts";
+import type { SessionId } from "../../replica/machine/native-machine.ts";
+import type { EntrySession, StampRange } from "../format/entry.ts";
 
 /** Senders that a leader adds before it forgets the idle ones. */
 export const SENDERS_PER_SWEEP = 1024;

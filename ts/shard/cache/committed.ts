@@ -1,10 +1,10 @@
 /** Reads and decodes committed records from the engine. */
 
-import { Reader } from "../../../base/codec/reader.ts";
-import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
-import type { ValueChunk } from "../../format/entry.ts";
-import { type Alarms, readStored } from "../../module/alarms.ts";
-import type { ShardEntry } from "../../protocol/entry.ts";
+import { Reader } from "../../base/codec/reader.ts";
+import type { NativeEngine } from "../../replica/addon/engine-types.ts";
+import type { ValueChunk } from "../format/entry.ts";
+import { type Alarms, readStored } from "../module/alarms.ts";
+import type { ShardEntry } from "../protocol/entry.ts";
 import { ChunkedValue } from "./chunked-value.ts";
 import { decodedWeight } from "./weight.ts";
 

@@ -1,12 +1,12 @@
 /** The cache of decoded keys: one index per shard and one eviction policy per node. */
 
 import { getHeapStatistics } from "node:v8";
-import { isShortTextKey, type Key, keyIdentity, readKey } from "../../../base/codec/key.ts";
-import { Reader } from "../../../base/codec/reader.ts";
-import { type KeyIdentity, type KeyIndex, link, type Shard, unlink } from "../../protocol/entry.ts";
-import type { EntryImage } from "../../protocol/entry-codec.ts";
-import { RecentEntries } from "../../protocol/recent-entries.ts";
-import type { Call, Callers, Ticket } from "../intake/calls.ts";
+import { isShortTextKey, type Key, keyIdentity, readKey } from "../../base/codec/key.ts";
+import { Reader } from "../../base/codec/reader.ts";
+import type { Call, Callers, Ticket } from "../commands/calls.ts";
+import { type KeyIdentity, type KeyIndex, link, type Shard, unlink } from "../protocol/entry.ts";
+import type { EntryImage } from "../protocol/entry-codec.ts";
+import { RecentEntries } from "../protocol/recent-entries.ts";
 import { CachedKey, type KeyHolder, NOT_FOUND_YET } from "./cached-key.ts";
 
 /** Smaller values are not worth weighing. */

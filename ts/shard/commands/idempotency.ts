@@ -1,9 +1,9 @@
 /** Idempotency keys: a repeated command returns its first result. */
 import { createHash, hash } from "node:crypto";
-import { withLegacyRules } from "../../../base/codec/legacy-rules.ts";
-import { decodeValue, encodeBorrowed, encodeValue } from "../../../base/codec/value.ts";
-import { EncodedResult, Refusal, type Result } from "../../../replica/machine/machine.ts";
-import type { NewId, Outcome } from "../../format/entry.ts";
+import { withLegacyRules } from "../../base/codec/legacy-rules.ts";
+import { decodeValue, encodeBorrowed, encodeValue } from "../../base/codec/value.ts";
+import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
+import type { NewId, Outcome } from "../format/entry.ts";
 import type { Sender } from "./senders.ts";
 
 /** Encoded result size of a command with an idempotency key. Shards keep these results in memory. */

@@ -1,5 +1,5 @@
 /** The values that a hook receives for a chunked value. */
-import type { ValueChunk } from "../../format/entry.ts";
+import type { ValueChunk } from "../format/entry.ts";
 import type { ChunkedValue } from "./chunked-value.ts";
 
 /** Up to this many Map entries, each hook call gets Maps that nothing changes afterwards. */

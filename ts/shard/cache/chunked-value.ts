@@ -4,12 +4,12 @@ import {
   type MapLocation,
   readEntry,
   readRest,
-} from "../../../base/codec/chunked.ts";
-import { detachString } from "../../../base/codec/text.ts";
-import { decodeValue } from "../../../base/codec/value.ts";
-import { hasBytes, Writer } from "../../../base/codec/writer.ts";
-import { CHUNKED_MAP_ENTRIES_MIN, WRITER_BYTES_MAX } from "../../../base/limits.ts";
-import type { ValueChunk } from "../../format/entry.ts";
+} from "../../base/codec/chunked.ts";
+import { detachString } from "../../base/codec/text.ts";
+import { decodeValue } from "../../base/codec/value.ts";
+import { hasBytes, Writer } from "../../base/codec/writer.ts";
+import { CHUNKED_MAP_ENTRIES_MIN, WRITER_BYTES_MAX } from "../../base/limits.ts";
+import type { ValueChunk } from "../format/entry.ts";
 import { isObject, type QueryAccess, WatchedMap } from "./watched-map.ts";
 import { decodedWeight } from "./weight.ts";
 

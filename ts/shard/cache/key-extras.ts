@@ -1,9 +1,9 @@
 /** The rarely used fields of a cached key. */
-import { REQUESTS_IN_FLIGHT_MAX } from "../../../base/limits.ts";
-import type { Refusal } from "../../../replica/machine/machine.ts";
-import type { Alarms } from "../../module/alarms.ts";
-import { ShardEntry } from "../../protocol/entry.ts";
-import type { AwaitedRetries, BatchIndex } from "../write/ordering.ts";
+import { REQUESTS_IN_FLIGHT_MAX } from "../../base/limits.ts";
+import type { Refusal } from "../../replica/machine/machine.ts";
+import type { AwaitedRetries, BatchIndex } from "../commands/ordering.ts";
+import type { Alarms } from "../module/alarms.ts";
+import { ShardEntry } from "../protocol/entry.ts";
 import type { ChunkedValue } from "./chunked-value.ts";
 import type { Committed } from "./committed.ts";
 import type { HookView } from "./hook-view.ts";
