@@ -6,7 +6,7 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { ReadLease } from "../../replica/addon/read-lease.ts";
 import { committedOf } from "../../shard/cache/committed.ts";
 import type { CacheEvictor } from "../../shard/cache/key-cache.ts";
-import type { KeyIdentity, Shard } from "../../shard/protocol/entry.ts";
+import type { EntryOwner, KeyIdentity } from "../../shard/protocol/entry.ts";
 import type { LookupKey } from "../../shard/protocol/hosted-shard.ts";
 import {
   FollowerCache,
@@ -76,7 +76,7 @@ interface Fetch {
 /** One shard's lease and cached keys. */
 class LeasedShard extends LeasedReads {
   readonly cache: FollowerCache;
-  readonly owner: Shard;
+  readonly owner: EntryOwner;
   /** The node from which the lease is requested. */
   leader = 0;
   /** Answers without counting a local read, for a key that has just been fetched. */
@@ -94,8 +94,7 @@ class LeasedShard extends LeasedReads {
     this.version = code.version;
     this.node = node;
     this.cache = new FollowerCache(engine, group, heap, followers.index);
-    const never = () => false;
-    this.owner = { group, gate: null, owns: never, has: never, answer: never };
+    this.owner = { group };
   }
 
   isCurrent(key: FollowerKey): boolean {
@@ -286,7 +285,7 @@ class ItemReader {
 }
 
 /** Copies the key: the caller's may be mutated, or be a slice that pins a long string. */
-function keyOf(owner: Shard, { encoded, hash, fingerprint }: LookupKey): FollowerKey {
+function keyOf(owner: EntryOwner, { encoded, hash, fingerprint }: LookupKey): FollowerKey {
   const key = readKey(new Reader(encoded));
   return new FollowerKey(owner, key, keyIdentity(key), hash, fingerprint | 0, 0);
 }

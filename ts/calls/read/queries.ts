@@ -273,7 +273,7 @@ export class Queries {
    * slow queries have used up the turn. A queued query on a follower starts again.
    */
   private answerTimed(
-    entry: ShardEntry,
+    entry: ShardEntry | FollowerKey,
     reader: LeaseHolder | null,
     argument: unknown,
     call: CallSettings,
@@ -294,7 +294,7 @@ export class Queries {
     }
     const answer =
       reader === null
-        ? this.answer(entry, argument, call)
+        ? this.answer(entry as ShardEntry, argument, call)
         : this.answerLeased(entry as FollowerKey, reader, argument, call);
     this.queriesToTime = slow.ran(startedAt) ? TIMED_EVERY : Math.max(0, this.queriesToTime - 1);
     return answer;
@@ -323,7 +323,7 @@ export class Queries {
 
   private refused(
     refusal: Refusal,
-    entry: ShardEntry,
+    entry: ShardEntry | FollowerKey,
     argument: unknown,
     call: CallSettings,
   ): Promise<unknown> {
@@ -419,7 +419,7 @@ export class Queries {
 
   /** An uncached value may be slow to load, so this reads the clock every time. */
   private answerLoaded(
-    entry: ShardEntry,
+    entry: ShardEntry | FollowerKey,
     reader: LeaseHolder | null,
     argument: unknown,
     call: CallSettings,

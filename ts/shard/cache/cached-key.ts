@@ -1,4 +1,5 @@
 /** A cached key, and how its value is loaded, saved and rolled back. */
+
 import { largeMapsEncoded } from "../../base/codec/encoder.ts";
 import { writeIdentity } from "../../base/codec/key.ts";
 import { TAG } from "../../base/codec/tags.ts";
@@ -10,6 +11,7 @@ import type { Call } from "../commands/calls.ts";
 import { AwaitedRetries } from "../commands/ordering.ts";
 import type { Change } from "../format/entry.ts";
 import type { Alarm, Alarms } from "../module/alarms.ts";
+import type { EntryOwner, Shard } from "../protocol/entry.ts";
 import {
   type Committed,
   type CommittedKey,
@@ -61,10 +63,13 @@ export type KeyState =
 /** A cache that owns keys. */
 export interface KeyHolder {
   /** Evicts an idle key. */
-  drop(key: CachedKey): void;
+  drop(key: AnyCachedKey): void;
   /** Updates the cache weight of a key's value. */
-  weigh(key: CachedKey, valueBytes: number): void;
+  weigh(key: AnyCachedKey, valueBytes: number): void;
 }
+
+/** A cached key of a local shard or of a client. */
+export type AnyCachedKey = CachedKey<EntryOwner>;
 
 // Shared, because per-key empty arrays would be promoted and then become garbage.
 const NO_CALLS: Call[] = [];
@@ -85,7 +90,7 @@ const writer = new Writer(256);
  * A key's decoded value, its batch of executed but uncommitted commands, and its queue of waiting
  * commands. The engine holds the committed value, so this state can be discarded at any time.
  */
-export class CachedKey extends KeyWithExtras {
+export class CachedKey<Owner extends EntryOwner = Shard> extends KeyWithExtras<Owner> {
   // The fields that queries read are adjacent, for CPU cache locality.
   /** Whether `value` is current. If not, it must be decoded again. */
   isFresh = false;

@@ -1,12 +1,12 @@
 /** Restores a cached value that a failed query may have modified. */
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import type { CachedKey } from "./cached-key.ts";
+import type { AnyCachedKey } from "./cached-key.ts";
 import { readCommitted } from "./committed.ts";
 import { QueryAccess } from "./watched-map.ts";
 
 /** Runs a query on a chunked value and tracks the entries that it accesses. */
-export function runTracked(engine: NativeEngine, key: CachedKey, query: () => unknown): unknown {
+export function runTracked(engine: NativeEngine, key: AnyCachedKey, query: () => unknown): unknown {
   const access = new QueryAccess();
   return restoreOnFailure(engine, key, access.during(query), access);
 }
@@ -18,7 +18,7 @@ export function runTracked(engine: NativeEngine, key: CachedKey, query: () => un
  */
 export function restoreOnFailure(
   engine: NativeEngine,
-  key: CachedKey,
+  key: AnyCachedKey,
   answer: unknown,
   access?: QueryAccess,
 ): unknown {
@@ -27,7 +27,7 @@ export function restoreOnFailure(
   return answer;
 }
 
-function restoreValue(engine: NativeEngine, key: CachedKey, lent: QueryAccess["entries"]): void {
+function restoreValue(engine: NativeEngine, key: AnyCachedKey, lent: QueryAccess["entries"]): void {
   const { former, chunked } = key;
   if (key.first !== null) {
     key.former = former?.chunked?.repair(lent) ? { ...former, value: former.chunked.root } : null;

@@ -7,7 +7,7 @@ import type { Call, Callers, Ticket } from "../commands/calls.ts";
 import { type KeyIdentity, type KeyIndex, link, type Shard, unlink } from "../protocol/entry.ts";
 import type { EntryImage } from "../protocol/entry-codec.ts";
 import { RecentEntries } from "../protocol/recent-entries.ts";
-import { CachedKey, type KeyHolder, NOT_FOUND_YET } from "./cached-key.ts";
+import { type AnyCachedKey, CachedKey, type KeyHolder, NOT_FOUND_YET } from "./cached-key.ts";
 
 /** Smaller values are not worth weighing. */
 const BYTES_COUNTED_MIN = 128;
@@ -278,19 +278,19 @@ export class CacheEvictor {
   readonly bytesMax: number;
   private readonly directKeysMax: number;
   // Not a Set, whose iterator would pin every key added since it last advanced.
-  private readonly keys: CachedKey[] = [];
+  private readonly keys: AnyCachedKey[] = [];
   private clockHand = 0;
   /** The probation ring, starting at `firstNew`. Its keys store the complement of their index. */
-  private readonly probation = new Array<CachedKey | null>(PROBATION_SLOTS).fill(null);
+  private readonly probation = new Array<AnyCachedKey | null>(PROBATION_SLOTS).fill(null);
   private firstNew = 0;
   private newCount = 0;
   /** The last queried key is pinned and not counted, since more queries may be waiting for it. */
-  private lastQueried: CachedKey | null = null;
+  private lastQueried: AnyCachedKey | null = null;
   /** The ghost table: fingerprints of keys evicted from probation. */
   private readonly ghosts = new Int32Array(GHOST_KEYS);
   private valueBytes = 0;
   /** The largest value is not counted, or an oversized one would be reloaded for every call. */
-  private heaviest: CachedKey | null = null;
+  private heaviest: AnyCachedKey | null = null;
 
   /** `memory` is the shards' memory budget outside V8's heap, in bytes. */
   constructor(memory: number) {
@@ -299,12 +299,12 @@ export class CacheEvictor {
   }
 
   /** Pins a key that was loaded for a query. That query does not count as its second use. */
-  asked(key: CachedKey): void {
+  asked(key: AnyCachedKey): void {
     if (this.lastQueried !== null) this.lastQueried.isInUse = false;
     this.lastQueried = key;
   }
 
-  add(key: CachedKey): void {
+  add(key: AnyCachedKey): void {
     const { fingerprint } = key;
     this.misses++;
     if (
@@ -319,20 +319,20 @@ export class CacheEvictor {
     this.probation[~key.place] = key;
   }
 
-  delete(key: CachedKey): void {
+  delete(key: AnyCachedKey): void {
     if (key.place < 0) {
       this.probation[~key.place] = null;
       return;
     }
     const { keys } = this;
-    const last = keys.pop() as CachedKey;
+    const last = keys.pop() as AnyCachedKey;
     if (last === key) return;
     keys[key.place] = last;
     last.place = key.place;
   }
 
   /** Updates a key's weight. */
-  weigh(key: CachedKey, bytes: number): void {
+  weigh(key: AnyCachedKey, bytes: number): void {
     this.valueBytes += bytes - key.bytes;
     key.bytes = bytes;
     if (bytes > (this.heaviest?.bytes ?? 0)) this.heaviest = key;
@@ -367,7 +367,7 @@ export class CacheEvictor {
 
   /** Whether the oldest probation key may have a command in flight, and can stay for it. */
   private waits(): boolean {
-    const key = this.probation[this.firstNew] as CachedKey | null;
+    const key = this.probation[this.firstNew] as AnyCachedKey | null;
     return (
       key !== null && (!key.isIdle || key.lastSent >= 0) && this.newCount < PROBATION_SLOTS / 2
     );
@@ -375,7 +375,7 @@ export class CacheEvictor {
 
   /** Promotes the oldest probation key if it was reused, and evicts it otherwise. */
   private endProbation(): void {
-    const key = this.probation[this.firstNew] as CachedKey | null;
+    const key = this.probation[this.firstNew] as AnyCachedKey | null;
     this.probation[this.firstNew] = null;
     this.firstNew = (this.firstNew + 1) % PROBATION_SLOTS;
     this.newCount--;
@@ -388,7 +388,7 @@ export class CacheEvictor {
     key.holder?.drop(key);
   }
 
-  private promote(key: CachedKey): void {
+  private promote(key: AnyCachedKey): void {
     key.isInUse = false;
     key.place = this.keys.push(key) - 1;
   }
@@ -405,8 +405,8 @@ export class CacheEvictor {
     return (valueBytes - spared) * VALUE_FACTOR;
   }
 
-  private next(): CachedKey {
+  private next(): AnyCachedKey {
     if (this.clockHand >= this.keys.length) this.clockHand = 0;
-    return this.keys[this.clockHand++] as CachedKey;
+    return this.keys[this.clockHand++] as AnyCachedKey;
   }
 }

@@ -3,7 +3,7 @@ import { REQUESTS_IN_FLIGHT_MAX } from "../../base/limits.ts";
 import type { Refusal } from "../../replica/machine/machine.ts";
 import type { AwaitedRetries, BatchIndex } from "../commands/ordering.ts";
 import type { Alarms } from "../module/alarms.ts";
-import { ShardEntry } from "../protocol/entry.ts";
+import { type EntryOwner, ShardEntry } from "../protocol/entry.ts";
 import type { ChunkedValue } from "./chunked-value.ts";
 import type { Committed } from "./committed.ts";
 import type { HookView } from "./hook-view.ts";
@@ -49,7 +49,7 @@ const DEFAULTS = new KeyExtras();
  * Allocates the rare fields on first write. All other keys share one default object, so more of
  * them fit in the CPU caches, whose misses dominate workloads with many keys.
  */
-export class KeyWithExtras extends ShardEntry {
+export class KeyWithExtras<Owner extends EntryOwner> extends ShardEntry<Owner> {
   private extras = DEFAULTS;
 
   private get own(): KeyExtras {

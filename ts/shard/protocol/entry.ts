@@ -4,9 +4,13 @@ import type { ReadGate } from "../../replica/machine/machine.ts";
 
 export type { KeyIdentity };
 
-/** The shard that holds an entry. */
-export interface Shard {
+/** The shard of an entry, as far as a process without its replica knows it. */
+export interface EntryOwner {
   readonly group: number;
+}
+
+/** The local shard that holds an entry. */
+export interface Shard extends EntryOwner {
   /** Decides whether this node may serve reads. `null` until the shard has a replica. */
   readonly gate: ReadGate | null;
   /** Whether the shard currently owns the hash. */
@@ -21,7 +25,7 @@ export interface Shard {
 }
 
 /** A key and its value. Tombstones, which have no value, exist only during transfers. */
-export class ShardEntry {
+export class ShardEntry<Owner extends EntryOwner = Shard> {
   private readonly ownKey: unknown;
   /** Precomputed, because inspecting the key usually causes a CPU cache miss. */
   private readonly hasByteArray: boolean;
@@ -30,7 +34,7 @@ export class ShardEntry {
   readonly hash: number;
   /** 32 further bits of the key's hash, as a signed integer. */
   readonly fingerprint: number;
-  readonly shard: Shard;
+  readonly shard: Owner;
   /** The live value; `undefined` for a tombstone. */
   value: unknown;
   /** Size of the value in the user's unit. */
@@ -43,7 +47,7 @@ export class ShardEntry {
   other: ShardEntry | null = null;
 
   constructor(
-    shard: Shard,
+    shard: Owner,
     key: unknown,
     identity: KeyIdentity,
     hash: number,

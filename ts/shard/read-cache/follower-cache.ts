@@ -1,9 +1,9 @@
 /** The decoded values that a follower or a client keeps for queries. */
 import type { NativeEngine, TrackedRecord } from "../../replica/addon/engine-types.ts";
-import { CachedKey, type KeyHolder } from "../cache/cached-key.ts";
+import { type AnyCachedKey, CachedKey, type KeyHolder } from "../cache/cached-key.ts";
 import { applyPatch, type Committed, committedOf } from "../cache/committed.ts";
 import type { CacheEvictor } from "../cache/key-cache.ts";
-import type { KeyIdentity } from "../protocol/entry.ts";
+import type { EntryOwner, KeyIdentity } from "../protocol/entry.ts";
 
 /** Answers linearizable queries on a shard's cached keys, under a read lease. */
 export interface LeaseHolder {
@@ -14,7 +14,7 @@ export interface LeaseHolder {
 }
 
 /** A key as a follower has read it. Commands never run on it. Its value may be absent. */
-export class FollowerKey extends CachedKey {
+export class FollowerKey<Owner extends EntryOwner = EntryOwner> extends CachedKey<Owner> {
   /** Set once the key has been read under a lease. */
   reader: LeaseHolder | null = null;
   /** The replica's applied position just before that read (`ReadLease.stamp`). */
@@ -36,12 +36,12 @@ type Engine = Pick<NativeEngine, "trackRecord" | "refreshRecord" | "findChunks">
  * engine, since decoding it takes milliseconds: a refresh keeps it if it is unchanged, and applies
  * only the changed chunks of a chunked value. Stale queries use only the tracked values.
  */
-export class FollowerCache implements KeyHolder {
+export class FollowerCache<Owner extends EntryOwner = EntryOwner> implements KeyHolder {
   private readonly engine: Engine;
   private readonly group: number;
   private readonly heap: CacheEvictor;
   private readonly index: FollowerIndex;
-  private readonly keys = new Map<KeyIdentity, FollowerKey>();
+  private readonly keys = new Map<KeyIdentity, FollowerKey<Owner>>();
 
   constructor(engine: Engine, group: number, heap: CacheEvictor, index: FollowerIndex) {
     this.engine = engine;
@@ -50,12 +50,12 @@ export class FollowerCache implements KeyHolder {
     this.index = index;
   }
 
-  get(identity: KeyIdentity): FollowerKey | undefined {
+  get(identity: KeyIdentity): FollowerKey<Owner> | undefined {
     return this.keys.get(identity);
   }
 
   /** Adds a new key, without its value. */
-  add(key: FollowerKey): FollowerKey {
+  add(key: FollowerKey<Owner>): FollowerKey<Owner> {
     this.keys.set(key.identity, key);
     key.holder = this;
     this.heap.add(key);
@@ -64,14 +64,14 @@ export class FollowerCache implements KeyHolder {
   }
 
   /** Starts to track a key whose value is large. */
-  track(key: FollowerKey): FollowerKey {
+  track(key: FollowerKey<Owner>): FollowerKey<Owner> {
     key.seen = this.engine.trackRecord(key.encoded);
     key.invalidate();
     return key;
   }
 
   /** Refreshes a tracked key. Returns `undefined` if it was deleted, `null` if that would block. */
-  refresh(key: FollowerKey, waits: boolean): FollowerKey | undefined | null {
+  refresh(key: FollowerKey<Owner>, waits: boolean): FollowerKey<Owner> | undefined | null {
     const { engine, group } = this;
     const seen = key.seen as TrackedRecord;
     const updates = engine.refreshRecord(group, seen, waits);
@@ -88,7 +88,7 @@ export class FollowerCache implements KeyHolder {
   }
 
   /** Replaces a key's value. */
-  store(key: FollowerKey, committed: Committed): FollowerKey {
+  store(key: FollowerKey<Owner>, committed: Committed): FollowerKey<Owner> {
     key.adopt(committed);
     key.isInUse = true;
     this.weigh(key, committed.bytes);
@@ -98,18 +98,18 @@ export class FollowerCache implements KeyHolder {
   }
 
   /** Lets later queries find a key whose value `reader` has validated at `stamp`. */
-  publish(key: FollowerKey, reader: LeaseHolder, stamp: number): void {
+  publish(key: FollowerKey<Owner>, reader: LeaseHolder, stamp: number): void {
     key.reader = reader;
     key.stamp = stamp;
     if (key.holder !== null) this.index.set(key.identity, key);
   }
 
-  weigh(key: CachedKey, valueBytes: number): void {
+  weigh(key: AnyCachedKey, valueBytes: number): void {
     const { identity } = key;
     this.heap.weigh(key, valueBytes + (typeof identity === "string" ? identity.length : 0));
   }
 
-  drop(key: CachedKey): void {
+  drop(key: AnyCachedKey): void {
     const { identity } = key;
     this.keys.get(identity)?.seen?.forget();
     this.keys.delete(identity);

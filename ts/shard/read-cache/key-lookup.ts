@@ -29,7 +29,7 @@ interface KeyLookupContext {
 
 /** Finds the key of a query, and caches it if later queries can rely on it. */
 export class KeyLookup {
-  readonly followerCache: FollowerCache;
+  readonly followerCache: FollowerCache<Shard>;
   readonly turns: PendingDecodes = new Map();
   private readonly decodeLimiter: DecodeLimiter;
   private readonly shard: Shard;
@@ -84,7 +84,7 @@ export class KeyLookup {
   }
 
   /** Reads a key into a follower's cache, even if it is absent. Returns `null` instead of waiting. */
-  asLeaseHolder(sought: Sought): FollowerKey | null {
+  asLeaseHolder(sought: Sought): FollowerKey<Shard> | null {
     const { followerCache: cache } = this;
     const known = cache.get(sought.identity);
     if (known?.seen) return cache.refresh(known, false) ?? null;
@@ -114,7 +114,7 @@ export class KeyLookup {
     return found;
   }
 
-  private followerKeyOf({ encoded, hash, fingerprint }: Sought): FollowerKey {
+  private followerKeyOf({ encoded, hash, fingerprint }: Sought): FollowerKey<Shard> {
     const key = readKey(new Reader(encoded));
     return new FollowerKey(this.shard, key, keyIdentity(key), hash, fingerprint | 0, 0);
   }

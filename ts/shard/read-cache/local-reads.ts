@@ -15,6 +15,7 @@ import {
   runQuery,
   runQueryWithExpiry,
 } from "../module/query.ts";
+import type { Shard } from "../protocol/entry.ts";
 import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
 import type { FollowerIndex, FollowerKey, LeaseHolder } from "./follower-cache.ts";
 import type { KeyLookup } from "./key-lookup.ts";
@@ -233,7 +234,7 @@ export class LocalReads extends LeasedReads {
     return key;
   }
 
-  private load(sought: LookupKey): FollowerKey | null {
+  private load(sought: LookupKey): FollowerKey<Shard> | null {
     try {
       return this.shard.lookup.asLeaseHolder(sought);
     } catch {
