@@ -99,15 +99,6 @@ test("an idle client sends nothing, also when it closes", async () => {
   expect([member.received, vi.getTimerCount()]).toEqual([1, 0]);
 });
 
-test("calls from before any member took reports are dropped", async () => {
-  const members: Member[] = [];
-  const { work, counted } = clientOf(members);
-  await work(5);
-  members.push(new Member());
-  await work(1);
-  expect(counted()).toBe(1);
-});
-
 test("a member with many clients asks for fewer reports", async () => {
   const member = new Member();
   for (let at = 1; at < 1_000; at++) member.registry.heard(CLIENT + at, {});

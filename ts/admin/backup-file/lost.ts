@@ -59,13 +59,9 @@ export async function saveLost(
 }
 
 function find(keyspaces: readonly SourceKeyspace[], name: string): LostShard {
-  const all = keyspaces.flatMap(({ name: keyspace, shards }) => {
-    if (shards === undefined)
-      throw incompatible(
-        "this node's release cannot skip lost shards: connect to an upgraded node",
-      );
-    return shards.map((shard) => ({ ...shard, keyspace }));
-  });
+  const all = keyspaces.flatMap(({ name: keyspace, shards }) =>
+    shards.map((shard) => ({ ...shard, keyspace })),
+  );
   // Match by hash: the directory may have missed the split that created the shard, or be the only
   // group that saw the merge that removed it.
   const { keyspace, start = 0 } = parseShardName(name) ?? {};

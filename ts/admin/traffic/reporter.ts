@@ -109,8 +109,6 @@ export class CallReporter {
     this.sample();
     const { unconfirmed, sampledAt: now } = this;
     const members = this.members();
-    // Saved up until an upgrade, old failures would look like an incident.
-    if (members.length === 0) this.unsent = {};
     for (const [member, pending] of unconfirmed) {
       if (!members.includes(member)) unconfirmed.delete(member);
       else if (now >= pending.retryAt) void this.send(member, pending.report, true);

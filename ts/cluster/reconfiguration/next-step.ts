@@ -179,7 +179,7 @@ function changeVoters(diff: MembershipDiff): MembershipStep | null {
 
 /**
  * Whether the target keeps an unreachable voter and gives up a live one that could stay, as when
- * a voter fails during a move. Under the older rules the fleet would only set that target again.
+ * a voter fails during a move. Without safe placement, the fleet would only set that target again.
  */
 function dropsLiveVoter({ input, voters }: MembershipDiff): boolean {
   const { fleet, group, status, reachable } = input;

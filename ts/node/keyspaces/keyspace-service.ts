@@ -189,7 +189,7 @@ export class KeyspaceService extends KeyspaceAccess {
     await this.directory({ type: "setKeyspaceOptions", name, options: labels });
   }
 
-  /** Has the shards of a keyspace build and keep an ordered index. @throws `UPGRADE_REQUIRED` */
+  /** Has the shards of a keyspace build and keep an ordered index. */
   async order(name: string): Promise<void> {
     if (this.requireEntry(name).settings.ordered) return;
     await this.directory({ type: "setKeyspaceOptions", name, options: { ordered: true } });

@@ -152,7 +152,7 @@ export class OpenHandler {
     });
   }
 
-  /** Checked outside the directory's state machine, where older replicas would not enforce it. */
+  /** Checked outside the directory's state machine, so that its log replays as it did before 0.3.0. */
   private checkQuota(name: string): void {
     const used = new Set(this.creating.keys());
     for (const entry of this.keyspaces.directory?.keyspaces.values() ?? []) {

@@ -143,7 +143,7 @@ export interface RetainedResults {
 
 /**
  * A session's position. The sender no longer waits for requests below `acknowledged`. Batches up to
- * `lastBatch` (absent in older data) are stale, also in the shard that receives the keys.
+ * `lastBatch` (absent in data from before 0.3.0) are stale, also in the shard that receives the keys.
  */
 export interface SessionMark {
   readonly node: number;

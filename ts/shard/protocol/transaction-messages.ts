@@ -146,10 +146,10 @@ export type TransactionReply =
       readonly drafts?: readonly DraftReply[];
       readonly culprit?: Culprit;
     }
-  /** The request is invalid, too large or unsupported. */
+  /** The request is invalid or too large. */
   | {
       readonly type: "rejected";
-      readonly code: "INVALID_ARGUMENT" | "TRANSACTION_TOO_LARGE" | "UPGRADE_REQUIRED";
+      readonly code: "INVALID_ARGUMENT" | "TRANSACTION_TOO_LARGE";
       readonly message: string;
     }
   /** This copy of the request had no effect, because the eviction fence refused its stamp. */
