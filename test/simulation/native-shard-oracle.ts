@@ -19,6 +19,8 @@ import { type IdMap, idsOf } from "./mutating-module.ts";
 import { GROUP, RANDOM_KEYS, RESULTS } from "./workloads/random.ts";
 import { describe } from "./workloads/random-actions.ts";
 
+const IDS_SECTION = 63;
+
 interface TrackedKey {
   readonly name: string;
   readonly encoded: Buffer;
@@ -122,9 +124,10 @@ function readEntry(entry: Buffer): { commandsRanAt: number | null; sections: str
   for (let left = 3 * sessions; left > 0; left--) readLong(reader);
   const sections: string[] = [];
   while (reader.at < entry.length) {
-    readVarint(reader);
+    // Ids repeat the results of their mutation, and have no refusal of their own.
+    const isIds = readVarint(reader) === IDS_SECTION;
     const length = readVarint(reader);
-    sections.push(entry.toString("latin1", reader.at, reader.at + length));
+    sections.push(isIds ? "" : entry.toString("latin1", reader.at, reader.at + length));
     reader.at += length;
   }
   return { commandsRanAt: sessions === 0 ? null : now, sections };
