@@ -72,7 +72,8 @@ it.each([
     await login();
     cluster.advanceTime(29 * MINUTE_MS);
     if (what === "repeats another") await Promise.all([login(), ask()]);
-    else if (what.includes("all keys")) await keyspace.commandOnAllKeys(what);
+    else if (what.includes("all keys"))
+      await expect(keyspace.commandOnAllKeys(what)).rejects.toMatchObject({ failed: 1 });
     else await keyspace.command("a", what).catch(() => undefined);
     expect(await asked).toBe(1);
     // The duplicate changes nothing, but waits for in-flight writes.
