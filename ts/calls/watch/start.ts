@@ -78,7 +78,7 @@ async function readHead(ports: StartPorts, group: number): Promise<Head | null> 
   return { start: batch.start, end: batch.end, cursor: new Cursor(group, batch.next, 0, rewinds) };
 }
 
-/** Releases the ranges whose heads are known, unless a changed range shows a transfer under way. */
+/** Releases the ranges whose heads are known, unless a changed range shows a running transfer. */
 function keepAnswered(
   held: readonly HeldRange[],
   heads: ReadonlyMap<number, Head>,

@@ -50,7 +50,7 @@ it("a follower does not report a value as expired while its alarm is overdue", a
   expect(await stale()).toBe("kept");
 });
 
-it("a restore does not fire the overdue alarm of an expired value, as it may have fired already", async () => {
+it("a restore keeps an expired value that its overdue alarm saves", async () => {
   const backup = join(scratchDirectory(), "backup");
   {
     await using cluster = await start(1);
@@ -62,7 +62,7 @@ it("a restore does not fire the overdue alarm of an expired value, as it may hav
   const [{ kv, fleet }] = cluster.nodes as [TestNode];
   cluster.advanceTime(3 * HOUR);
   await fleet.admin.restore(backup);
-  expect(await kv.query("orders", "lamp", null)).toBeUndefined();
+  expect(await kv.query("orders", "lamp", null)).toBe("kept");
 });
 
 const logs: ValuePerKey<string[], number, string, null, null, string[]> = {
