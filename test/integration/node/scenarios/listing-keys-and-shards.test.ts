@@ -62,8 +62,9 @@ it("a scan yields every key exactly once while shards split and merge", async ()
 });
 
 it.each([
-  { length: 10, count: 2 * KEYS_PAGE_MAX, limits: [KEYS_PAGE, KEYS_PAGE_MAX, KEYS_PAGE_MAX] },
-  { length: 1_040, count: KEYS_PAGE + 1, limits: [KEYS_PAGE, 1_005] },
+  { length: 10, count: 2 * KEYS_PAGE_MAX, largest: KEYS_PAGE_MAX },
+  // A page ends after a mebibyte.
+  { length: 1_040, count: 2.5 * KEYS_PAGE, largest: KEYS_PAGE },
 ])("slow pages of keys with $length bytes grow up to the page limits", async (walk) => {
   const node = await openNode();
   const keyspace = await node.kv.registerKeyspace("far", mapModule, null, { maxShards: 1 });
@@ -76,7 +77,13 @@ it.each([
     return from.apply(this, page);
   });
   expect((await collect(keyspace.keys())).sort()).toEqual(keys.sort());
-  expect(asked.mock.calls.map(([, , limit]) => limit)).toEqual(walk.limits);
+  expect(asked.mock.calls.map(([, , limit]) => limit)).toEqual([
+    KEYS_PAGE,
+    KEYS_PAGE_MAX,
+    KEYS_PAGE_MAX,
+  ]);
+  const sizes = asked.mock.settledResults.map(({ value }) => value.keys.length);
+  expect(Math.max(...sizes) / walk.largest).toBeCloseTo(1, 1);
 });
 
 it("reduceKeyspaceShardNames returns the accumulator and propagates the reducer's error", async () => {
