@@ -247,7 +247,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     name: "a range is opened without its certificate and its keys",
     inject: () =>
       together([
-        forgeCertificates({ tally: EMPTY_TALLY }),
+        forgeCertificates({ tally: EMPTY_TALLY, rest: NONE }),
         patch(RangeTransfer.prototype, "install", () => async () => undefined),
       ]),
     violation: /lost .*, which was committed|missed|lacks|differs/,
