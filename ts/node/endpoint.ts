@@ -15,7 +15,7 @@ export abstract class Endpoint {
   /** The work that `close` waits for. */
   readonly delays = new CloseDelays();
   /** The unfinished `atomic` operations, and the writes that wait for them. */
-  readonly order = new CallOrder();
+  readonly order: CallOrder = new CallOrder((command) => this.delays.follow(command));
 
   /** Whatever serves the application's calls at present. */
   protected abstract gatewayIfAny(): Gateway | undefined;

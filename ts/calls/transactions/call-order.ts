@@ -135,6 +135,12 @@ export class CallOrder {
   private readonly barriers = new Map<string, Map<string, Barrier>>();
   private heldCommands = 0;
   private heldBytes = 0;
+  private readonly delayClose: <T>(command: Promise<T>) => Promise<T>;
+
+  /** To its caller, a held command is in flight, so closing must wait for it through `delayClose`. */
+  constructor(delayClose: <T>(command: Promise<T>) => Promise<T>) {
+    this.delayClose = delayClose;
+  }
 
   get isEmpty(): boolean {
     return this.tails.size === 0 && this.barriers.size === 0;
@@ -224,7 +230,7 @@ export class CallOrder {
     this.heldCommands++;
     this.heldBytes += encoded.length;
     const isFirst = ticket.until(() => ticket.isFirst);
-    return within(isFirst, totalTimeoutMs(call), call.signal).then((outcome) => {
+    const sent = within(isFirst, totalTimeoutMs(call), call.signal).then((outcome) => {
       try {
         if (outcome !== ENDED)
           return send(decodeValue(encoded), remainderOf(call, performance.now() - since));
@@ -237,6 +243,7 @@ export class CallOrder {
         ticket.leave();
       }
     });
+    return this.delayClose(sent);
   }
 
   /**
