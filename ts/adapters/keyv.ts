@@ -25,14 +25,15 @@ export class KeyvStore extends EventEmitter {
     this.values = values;
   }
 
-  /**
-   * Set by keyv 5, which prefixes its keys with this and a colon.
-   * @throws `INVALID_OPTION` if two Keyv instances with different namespaces share the store.
-   */
+  /** Keyv 5 prefixes its keys with this and a colon. */
   get namespace(): string | undefined {
     return this.ownNamespace ?? undefined;
   }
 
+  /**
+   * Set by keyv 5.
+   * @throws `INVALID_OPTION` if two Keyv instances with different namespaces share the store.
+   */
   set namespace(namespace: string | undefined) {
     const { ownNamespace: own } = this;
     // `clear` is not told which instance calls it. Each instance listens for errors, so a single
