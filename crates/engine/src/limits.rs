@@ -29,7 +29,7 @@ pub const SNAPSHOT_BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Default minimum log growth before a snapshot is due.
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 8 * 1024 * 1024;
 
-/// Node-wide budget for log bytes not covered by snapshots. Above it, the longest logs are
+/// Node-wide budget for log bytes not covered by snapshots. Above it, old and long logs are
 /// snapshotted early, because replay on restart takes a second per 50 MB.
 pub const REPLAY_BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// Bounds the write amplification of early snapshots: the log must grow by the snapshot's size

@@ -59,6 +59,22 @@ impl ReplicaListener for GroupListener {
         }
     }
 
+    /// A chosen group that cannot write a snapshot yet is not replaced by another. Otherwise the
+    /// busy groups would pay for its log with ever more frequent snapshots.
+    fn replay_budget_exceeded(&self) {
+        let Some(shared) = self.shared.upgrade() else {
+            return;
+        };
+        let groups = shared.all();
+        let tails = groups.iter().map(|it| (it, it.replica.snapshots.tail()));
+        for group in shared.snapshot_scheduler.over_budget(tails.collect()) {
+            let (replica, shard) = (&group.replica, group.replica.shard.as_ref());
+            if replica.snapshots.allows_early(&replica.log, shard) {
+                shared.proposer.request_snapshot(group);
+            }
+        }
+    }
+
     fn replicated(&self) -> BTreeMap<u64, Option<LogId>> {
         let of = |group: Arc<Group>| group.raft()?.metrics().borrow_watched().replication.clone();
         self.group.upgrade().and_then(of).unwrap_or_default()

@@ -16,6 +16,9 @@ pub(crate) trait ReplicaListener: Send + Sync {
     /// Memory is low, and a larger shard should evict its keys.
     fn memory_low(&self);
 
+    /// The node's logs are too long in total, and some groups should write snapshots early.
+    fn replay_budget_exceeded(&self);
+
     /// Each member's last matching entry. Empty unless this node is the leader.
     fn replicated(&self) -> BTreeMap<u64, Option<LogId>>;
 

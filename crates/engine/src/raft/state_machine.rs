@@ -65,7 +65,6 @@ impl StateMachine {
         scheduler: Arc<SnapshotScheduler>,
     ) -> (Self, oneshot::Receiver<()>) {
         let (alive, ended) = oneshot::channel();
-        scheduler.opened();
         let machine = Self {
             replica,
             scheduler,
@@ -107,9 +106,9 @@ impl StateMachine {
                         Applied::Queued(commands.has_any())
                     }
                 };
-                self.replica.snapshots.applied(bytes);
+                let clock = self.scheduler.applied(bytes);
+                self.replica.snapshots.applied(bytes, clock);
                 self.replica.ack_throttle.applied(commands.0.len() as u64);
-                self.scheduler.applied(bytes);
                 self.replica
                     .counters
                     .entries_applied
@@ -190,7 +189,7 @@ impl StateMachine {
     }
 
     fn begin_snapshot(&self, permit: Option<OwnedSemaphorePermit>) -> SnapshotBuilder {
-        self.scheduler.begun(self.replica.snapshots.begun());
+        self.scheduler.release(self.replica.snapshots.begun());
         let number = self.scheduler.next_number();
         SnapshotBuilder::begin(self.replica.clone(), self.meta(), number, permit)
     }
@@ -296,7 +295,7 @@ impl StateMachine {
 impl Drop for StateMachine {
     /// Runs when openraft's core stops for any reason.
     fn drop(&mut self) {
-        self.scheduler.closed(self.replica.snapshots.begun());
+        self.scheduler.release(self.replica.snapshots.begun());
         let group = self.replica.id;
         let is_open = !self.replica.stop.load(Ordering::SeqCst) && self.replica.log.is_open();
         // During opening, the caller receives the error instead.
@@ -379,10 +378,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 log.save_committed(encode_log_id(Some(&applied)));
             }
         }
-        if snapshots.is_due(log, shard, &self.scheduler) {
+        if snapshots.is_due(log, shard) {
             self.replica.notify(|listener| listener.snapshot_due());
         } else if shard.is_some_and(|it| it.memory.is_low()) && self.scheduler.is_idle() {
             self.replica.notify(|listener| listener.memory_low());
+        }
+        if self.scheduler.claim_review() {
+            replica.notify(|listener| listener.replay_budget_exceeded());
         }
         schedule_reclaim(&self.replica);
         Ok(())

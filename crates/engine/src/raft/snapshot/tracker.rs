@@ -1,7 +1,7 @@
 //! A replica's snapshot state, and the policy for when to write one.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use raft_kv_journal::{GroupLog, SnapshotFileWriter, SnapshotInfo};
@@ -9,7 +9,7 @@ use raft_kv_state::IndexBuilder;
 
 use crate::limits::SNAPSHOT_LOG_DIVISOR;
 use crate::raft::snapshot::backoff::SnapshotBackoff;
-use crate::raft::snapshot::scheduler::SnapshotScheduler;
+use crate::raft::snapshot::scheduler::LogTail;
 use crate::raft::snapshot::upload::SnapshotUpload;
 use crate::raft::storage::codec::decode_snapshot_meta;
 use crate::raft::types::SnapshotMeta;
@@ -31,6 +31,10 @@ pub(crate) fn stored_meta(log: &GroupLog) -> io::Result<Option<SnapshotMeta>> {
         .snapshot
         .map(|info| decode_snapshot_meta(info.meta))
         .transpose()
+}
+
+fn stored_bytes(log: &GroupLog) -> u64 {
+    log.state().snapshot.map_or(0, |info| info.total_bytes())
 }
 
 fn lowest_number(stored: &SnapshotInfo) -> Option<u64> {
@@ -64,8 +68,7 @@ pub(crate) struct SnapshotTracker {
     pub(in crate::raft) is_evicting: AtomicBool,
     /// The base layer number of the last snapshot found damaged.
     damaged: parking_lot::Mutex<Option<u64>>,
-    /// Bytes applied since the last snapshot started.
-    log_bytes: AtomicU64,
+    tail: parking_lot::Mutex<LogTail>,
     log_bytes_min: u64,
 }
 
@@ -80,47 +83,49 @@ impl SnapshotTracker {
             finishing: tokio::sync::Mutex::default(),
             is_evicting: AtomicBool::new(false),
             damaged: parking_lot::Mutex::default(),
-            log_bytes: AtomicU64::new(0),
+            tail: parking_lot::Mutex::default(),
             log_bytes_min,
         }
     }
 
-    pub(in crate::raft) fn applied(&self, bytes: u64) {
-        self.log_bytes.fetch_add(bytes, Ordering::Relaxed);
+    /// Counts an entry that was applied at the scheduler's `clock`.
+    pub(in crate::raft) fn applied(&self, bytes: u64, clock: u64) {
+        self.tail.lock().extend(bytes, clock);
     }
 
-    /// Resets the log growth counter and returns its value.
+    /// Resets the log tail and returns its size.
     pub(in crate::raft) fn begun(&self) -> u64 {
-        self.log_bytes.swap(0, Ordering::Relaxed)
+        std::mem::take(&mut *self.tail.lock()).bytes
     }
 
-    /// Whether log growth, the replay budget or the shard calls for a snapshot, and no backoff is
-    /// active.
-    pub(in crate::raft) fn is_due(
-        &self,
-        log: &GroupLog,
-        shard: Option<&NativeShard>,
-        scheduler: &SnapshotScheduler,
-    ) -> bool {
-        if self.backoff.active_until().is_some() {
-            return false;
-        }
-        let is_wanted = shard.is_some_and(NativeShard::wants_snapshot);
-        let grown = self.log_bytes.load(Ordering::Relaxed);
+    pub(crate) fn tail(&self) -> LogTail {
+        *self.tail.lock()
+    }
+
+    /// Whether log growth or the shard calls for a snapshot, and no backoff is active.
+    pub(in crate::raft) fn is_due(&self, log: &GroupLog, shard: Option<&NativeShard>) -> bool {
+        let grown = self.tail().bytes;
+        let is_outgrown = || {
+            grown > self.log_bytes_min
+                && grown > stored_bytes(log).saturating_mul(SNAPSHOT_LOG_MULTIPLE)
+        };
+        self.backoff.active_until().is_none()
+            && (shard.is_some_and(NativeShard::wants_snapshot) || is_outgrown())
+    }
+
+    /// Whether a snapshot for the sake of the replay budget is possible and worth its cost.
+    pub(crate) fn allows_early(&self, log: &GroupLog, shard: Option<&NativeShard>) -> bool {
+        let grown = self.tail().bytes;
         // A short transfer is over before it needs a snapshot, which its end would invalidate.
         let defers = |shard: &NativeShard| {
             shard.is_loading_keys() || (grown <= self.log_bytes_min && shard.is_receiving_keys())
         };
-        let exceeds_replay_budget =
-            scheduler.exceeds_replay_budget(grown) && !shard.is_some_and(defers);
-        if is_wanted || (grown <= self.log_bytes_min && !exceeds_replay_budget) {
-            return is_wanted;
-        }
-        let snapshot = log.state().snapshot.map_or(0, |info| info.total_bytes());
-        let is_outgrown = grown > snapshot.saturating_mul(SNAPSHOT_LOG_MULTIPLE);
+        let snapshot = stored_bytes(log);
         let is_layered = self.is_large(snapshot) && shard.is_some();
         let layers = if is_layered { SNAPSHOT_LAYERS_MAX } else { 1 };
-        is_outgrown || (exceeds_replay_budget && grown > snapshot / SNAPSHOT_LOG_DIVISOR / layers)
+        grown > snapshot / SNAPSHOT_LOG_DIVISOR / layers
+            && self.backoff.active_until().is_none()
+            && !shard.is_some_and(defers)
     }
 
     /// Whether a snapshot of this size benefits from an index and incremental layers.
@@ -170,7 +175,7 @@ mod tests {
     use raft_kv_state::{Entry, Section, Step, Transfer};
 
     use super::*;
-    use crate::limits::{REPLAY_BYTES_MAX, SNAPSHOT_LOG_BYTES_MIN};
+    use crate::limits::SNAPSHOT_LOG_BYTES_MIN;
     use crate::shards::Memory;
     use crate::shards::descriptor::MARK;
 
@@ -207,16 +212,14 @@ mod tests {
         let (sender, stored) = std::sync::mpsc::channel();
         writer.finish(Bytes::new(), Box::new(move |it| sender.send(it).unwrap()));
         stored.recv().unwrap().unwrap();
-        let scheduler = SnapshotScheduler::default();
-        (0..8).for_each(|_| scheduler.opened());
-        scheduler.applied(REPLAY_BYTES_MAX + 1);
 
         let tracker = SnapshotTracker::new(SNAPSHOT_LOG_BYTES_MIN);
-        let is_due = |is_receiving| tracker.is_due(&log, Some(&shard(is_receiving)), &scheduler);
-        tracker.applied(SNAPSHOT_LOG_BYTES_MIN);
-        assert!(is_due(false) && !is_due(true));
-        tracker.applied(1);
-        assert!(is_due(true));
+        let allows = |is_receiving| tracker.allows_early(&log, Some(&shard(is_receiving)));
+        assert!(!allows(false));
+        tracker.applied(SNAPSHOT_LOG_BYTES_MIN, 0);
+        assert!(allows(false) && !allows(true));
+        tracker.applied(1, 0);
+        assert!(allows(true));
     }
 
     #[test]
