@@ -73,6 +73,9 @@ async function main(): Promise<void> {
     process.once("disconnect", () => process.exit(130));
     process.channel?.unref();
   }
+  // Unlike an option, the variable reaches every node and client, and earlier builds ignore it.
+  if (flags.insecure) process.env.RAFT_KV_INSECURE = "true";
+  else delete process.env.RAFT_KV_INSECURE;
   const wanted = options.workloads.length === 0 ? plan.contenders : undefined;
   const peers = flags["no-peers"] ? NO_PEERS : findPeers(plan.peersFolder, wanted);
   const directory = mkdtempSync(join(tmpdir(), "raft-kv-bench-"));

@@ -8,11 +8,11 @@ import { WORKLOADS, workloadsOf } from "./registry.ts";
 import { EXTENTS, type Extent, type Workload } from "./suite.ts";
 
 export const USAGE = `usage: npm run bench -- [--all | --only NAME,NAME] [--quick | --tiny] [--rounds N] [--seconds N]
-                        [--keep-addon] [--no-peers] [--output FOLDER]
+                        [--keep-addon] [--no-peers] [--insecure] [--output FOLDER]
          headline:      [--contenders NAME,NAME] [--delay MS,MS] [--rate N] [--keys N] [--profile FOLDER]
          others:        [--clients N,N] [--bytes N,N] [--keys N]
        npm run bench -- --against FOLDER [--three] [--quick] [--clients N,N] [--bytes N]
-                        [--delay MS] [--slow-sync MS]
+                        [--delay MS] [--slow-sync MS] [--insecure]
        npm run bench -- --list | --install-peers`;
 
 /** This program is bundled into bench/dist. */
@@ -37,6 +37,7 @@ const FLAGS = {
   "slow-sync": { type: "string" },
   three: { type: "boolean", default: false },
   "no-peers": { type: "boolean", default: false },
+  insecure: { type: "boolean", default: false },
   list: { type: "boolean", default: false },
   "install-peers": { type: "boolean", default: false },
   // Internal: marks a child process (isolated.ts).

@@ -38,8 +38,6 @@ export async function bench(args) {
 if (process.argv[1] === import.meta.filename) {
   await script(async () => {
     const args = process.argv.slice(2);
-    // Redis and etcd run without TLS too. Unlike an option, the variable suits earlier builds.
-    process.env.RAFT_KV_INSECURE ??= "true";
     if (args.includes("--keep-addon")) await step("TypeScript", bundle);
     else await build(PACKED_PROFILE);
     await bench(args.filter((arg) => arg !== "--keep-addon"));

@@ -26,6 +26,13 @@ export type PeerName = "redis" | "etcd" | "lmdb" | "better-sqlite3";
 export interface Network {
   readonly listen: string;
   readonly dial: string;
+  /** raft-kv's cluster secret. On loopback, it generates one by default. */
+  readonly secret?: string | undefined;
+}
+
+/** Whether the run has `--insecure`, which reaches all its processes as this variable. */
+export function isInsecure(): boolean {
+  return process.env.RAFT_KV_INSECURE === "true";
 }
 
 export const LOOPBACK: Network = { listen: "127.0.0.1", dial: "127.0.0.1" };

@@ -15,18 +15,17 @@ const EXIT_AT_ONCE = `process.on("SIGTERM", () => process.exit());`;
 export function memberOptions(
   directory: string,
   ports: readonly number[],
-  { listen, dial }: Network,
+  { listen, dial, secret }: Network,
 ): NodeOptions[] {
   return ports.map((port) => ({
     dataDir: join(directory, `node-${port}`),
     listen: `${listen}:${port}`,
     advertise: `${dial}:${port}`,
     seeds: ports.map((seed) => `${dial}:${seed}`),
-    // Redis and etcd run without TLS too.
-    insecure: true,
+    secret,
     // A member on probation would get no leaders for ten minutes.
     nodeProbationPeriod: 0,
-    // The delayed network is private to the benchmark, so the warning about a secret is moot.
+    // The delayed network is private to the benchmark, so a warning about `insecure` is moot.
     logLevel: listen === LOOPBACK.listen ? "warn" : "error",
   }));
 }
@@ -34,13 +33,13 @@ export function memberOptions(
 export async function startServeCluster(
   directory: string,
   network: Network = LOOPBACK,
-  secret?: string,
+  overrides: NodeOptions = {},
 ): Promise<{ servers: Server[]; seeds: string[] }> {
   mkdirSync(directory, { recursive: true });
   const ports = await freePorts(MEMBERS);
   const servers = memberOptions(directory, ports, network).map((options, at) => {
     const file = join(directory, `options-${at}.mjs`);
-    const exported = `export const options = ${JSON.stringify({ ...options, secret })};`;
+    const exported = `export const options = ${JSON.stringify({ ...options, ...overrides })};`;
     writeFileSync(file, `${EXIT_AT_ONCE}\n${exported}`);
     return startServer(process.execPath, [CLI, "serve", "--module", file]);
   });

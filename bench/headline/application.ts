@@ -14,24 +14,28 @@ import {
   type Window,
 } from "./closed-loop.ts";
 import { type Connection, type Endpoint, openConnection } from "./connections.ts";
-import { drawKeys, forEachKey, newValue } from "./data.ts";
+import { forEachKey, keySource, nameOf, newValue } from "./data.ts";
 import { sessionOf, startService } from "./http-service.ts";
+import { runArrivals } from "./open-loop.ts";
+import { checkReceipts, type Quotas, quotaStore, type Receipts } from "./quotas.ts";
 import { type DataSet, SMALL_DATA } from "./scenarios.ts";
 
 let connection: Connection;
 let tellers: Tellers;
-/** The store of the current data set, and the keys that callers cycle through. */
+let quotas: Quotas;
+/** The store of the current data set, and the source of its keys. */
 let store: KeyValueStore;
-let drawn: readonly string[];
+let nextKey: () => string;
+/** By the name of the data set. */
+const receipts = new Map<string, Receipts>();
 
-const DRAWS = 2 ** 19;
 /** Metrics are collected this long before the window, to keep their cost out of it. */
 const METRICS_LEAD_MS = 50;
 
 async function run(load: { callers: number; readShare: number; window: Window }): Promise<Sample> {
   const { followerReads } = connection;
   const [sample, before] = await Promise.all([
-    runCallers(store, drawn, load.callers, load.readShare, load.window),
+    runCallers(store, nextKey, load.callers, load.readShare, load.window),
     sleep(Math.max(0, load.window.from - METRICS_LEAD_MS - sharedNow())).then(followerReads),
   ]);
   const after = await followerReads?.();
@@ -40,16 +44,38 @@ async function run(load: { callers: number; readShare: number; window: Window })
   return { ...sample, followerReads: { local, total } };
 }
 
+function receiptsOf(data: DataSet): Receipts {
+  const known: Receipts = receipts.get(nameOf(data)) ?? new Map();
+  receipts.set(nameOf(data), known);
+  return known;
+}
+
+async function openStore(data: DataSet): Promise<KeyValueStore> {
+  if (!data.hasQuotas) return connection.openStore(data);
+  if (connection.openQuotas === undefined) throw new Error("this contender runs no commands");
+  quotas = await connection.openQuotas(data);
+  return quotaStore(quotas, receiptsOf(data));
+}
+
+async function writeOnce(): Promise<void> {
+  const key = nextKey();
+  await store.set(key, newValue(key));
+}
+
 const calls = {
   async connect({ endpoint, peersFolder }: { endpoint: Endpoint; peersFolder: string }) {
     connection = await openConnection(endpoint, packageLoader(peersFolder));
   },
   async use(data: DataSet) {
-    store = await connection.openStore(data);
-    drawn = drawKeys(data, DRAWS);
+    store = await openStore(data);
+    nextKey = keySource(data);
   },
   fill: (data: DataSet) => forEachKey(data, (key) => store.set(key, newValue(key))),
   run,
+  arrive: ({ perSecond, window }: { perSecond: number; window: Window }) =>
+    runArrivals(writeOnce, perSecond, window),
+  receipts: async (data: DataSet) => receiptsOf(data),
+  audit: (all: readonly Receipts[]) => checkReceipts(quotas, all),
   block: (window: Window) => blockPeriodically(window),
   get: (key: string) => store.get(key),
   set: ({ key, value }: { key: string; value: string }) => store.set(key, value),

@@ -36,13 +36,10 @@ export function sharedNow(): number {
   return Number(process.hrtime.bigint()) / 1e6;
 }
 
-/**
- * Runs `callers` loops over the `drawn` keys until the window ends. Rejects if a call fails or reads
- * a wrong value.
- */
+/** Runs `callers` loops until the window ends. Rejects if a call fails or reads a wrong value. */
 export async function runCallers(
   store: KeyValueStore,
-  drawn: readonly string[],
+  nextKey: () => string,
   callers: number,
   readShare: number,
   window: Window,
@@ -50,11 +47,10 @@ export async function runCallers(
   const offset = performance.now() - sharedNow();
   const [from, to] = [window.from + offset, window.to + offset];
   const [reads, writes] = [createHistogram(), createHistogram()];
-  let next = Math.floor(Math.random() * drawn.length);
   let operations = 0;
   const caller = async () => {
     for (let calls = 1, before = performance.now(); before < to; calls++) {
-      const key = drawn[next++ % drawn.length] ?? "";
+      const key = nextKey();
       const isRead = Math.random() < readShare;
       if (isRead) checkValue(key, await store.get(key));
       else await store.set(key, newValue(key));

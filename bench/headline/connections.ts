@@ -10,8 +10,9 @@ import { etcdBank } from "../transactions/etcd-bank.ts";
 import { raftKvBank } from "../transactions/raft-kv-bank.ts";
 import { redisBank } from "../transactions/redis-bank.ts";
 import type { FollowerReads, KeyValueStore } from "./closed-loop.ts";
-import { nameOf } from "./data.ts";
+import { nameOf, numberOf } from "./data.ts";
 import { RATE_LIMIT, SESSION_TTL_MS, type ServiceState, type Session } from "./http-service.ts";
+import { parseQuota, QUOTA_SCRIPT, type Quotas, quotaModule, useOf } from "./quotas.ts";
 import { type DataSet, PROCESSES } from "./scenarios.ts";
 
 const STARTUP_TIMEOUT_MS = 90_000;
@@ -23,7 +24,11 @@ return used`;
 
 export type Endpoint =
   | { readonly kind: "members" | "shared"; readonly options: NodeOptions }
-  | { readonly kind: "clients" | "local-clients"; readonly seeds: readonly string[] }
+  | {
+      readonly kind: "clients" | "local-clients";
+      readonly seeds: readonly string[];
+      readonly secret: string | undefined;
+    }
   | { readonly kind: "redis" | "one-redis"; readonly host: string; readonly port: number }
   | { readonly kind: "etcd"; readonly urls: readonly string[] };
 
@@ -31,6 +36,7 @@ export interface Connection {
   /** Resolves once no shard is being split or moved. Peers have one store for all data sets. */
   openStore(data: DataSet): Promise<KeyValueStore>;
   openBank(data: DataSet): Promise<Bank>;
+  openQuotas?(data: DataSet): Promise<Quotas>;
   followerReads?(): Promise<FollowerReads>;
   openServiceState?(): Promise<ServiceState>;
 }
@@ -49,12 +55,18 @@ export async function openConnection(
       return { ...openRaftKv(node.kv, endpoint.kind === "shared" ? 1 : PROCESSES), followerReads };
     }
     case "clients": {
-      const client = await connect({ seeds: endpoint.seeds, connectTimeout: STARTUP_TIMEOUT_MS });
+      const { seeds, secret } = endpoint;
+      const client = await connect({ seeds, secret, connectTimeout: STARTUP_TIMEOUT_MS });
       return openRaftKv(client.kv, PROCESSES);
     }
     case "local-clients": {
-      const { seeds } = endpoint;
-      const client = await connect({ seeds, connectTimeout: STARTUP_TIMEOUT_MS, localReads: true });
+      const { seeds, secret } = endpoint;
+      const client = await connect({
+        seeds,
+        secret,
+        connectTimeout: STARTUP_TIMEOUT_MS,
+        localReads: true,
+      });
       const followerReads = async () => followerReadsOf(await client.metrics());
       return { ...openRaftKv(client.kv, PROCESSES), followerReads };
     }
@@ -77,12 +89,29 @@ export async function openConnection(
 }
 
 function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
-  const open = async (data: DataSet) => {
-    const { shards } = data;
+  const open = async (name: string, { shards }: DataSet) => {
     const fixed = shards !== undefined && { policy: { minShards: shards, maxShards: shards } };
-    const store = await openStore({ kv, name: nameOf(data), ...fixed });
-    await waitUntilSettled(kv, nameOf(data), replicas, shards);
+    const store = await openStore({ kv, name, ...fixed });
+    await waitUntilSettled(kv, name, replicas, shards);
     return store;
+  };
+  const openStores = async (data: DataSet): Promise<KeyValueStore> => {
+    if (data.stores === undefined) return open(nameOf(data), data);
+    const names = Array.from({ length: data.stores }, (_, at) => `${nameOf(data)}-${at}`);
+    const stores = await Promise.all(names.map((name) => open(name, data)));
+    const storeOf = (key: string) => stores[numberOf(key) % stores.length] as KeyValueStore;
+    return {
+      get: (key) => storeOf(key).get(key),
+      set: (key, value) => storeOf(key).set(key, value),
+    };
+  };
+  const openQuotas = async (data: DataSet): Promise<Quotas> => {
+    const keyspace = await kv.openKeyspace(nameOf(data), quotaModule);
+    await waitUntilSettled(kv, nameOf(data), replicas);
+    return {
+      use: (key, note) => keyspace.command(key, useOf(note)),
+      read: (key) => keyspace.query(key, null),
+    };
   };
   const openServiceState = async (): Promise<ServiceState> => {
     const [sessions, limiter] = await Promise.all([
@@ -97,8 +126,9 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
       consume: async (user) => (await limiter.consume(user)).remaining,
     };
   };
-  const openBank = async (data: DataSet) => raftKvBank(kv, nameOf(data), await open(data));
-  return { openStore: open, openServiceState, openBank };
+  const openBank = async (data: DataSet) =>
+    raftKvBank(kv, nameOf(data), await open(nameOf(data), data));
+  return { openStore: openStores, openQuotas, openServiceState, openBank };
 }
 
 function followerReadsOf(metrics: string): FollowerReads {
@@ -155,10 +185,21 @@ async function openRedis(packages: PackageLoader, host: string, port: number): P
       },
     };
   };
+  const openQuotas = async (): Promise<Quotas> => {
+    const script = String(await reader.script("LOAD", QUOTA_SCRIPT));
+    return {
+      use: (key, note) =>
+        write(["evalsha", script, 1, `quota:${key}`, ...useOf(note)]) as Promise<number>,
+      read: async (key) => {
+        const text = await reader.get(`quota:${key}`);
+        return text === null ? undefined : parseQuota(text);
+      },
+    };
+  };
   const store: KeyValueStore = {
     get: (key) => reader.get(key),
     set: (key, value) => write(["set", key, value]),
   };
   const openBank = () => redisBank(packages, host, port);
-  return { openStore: async () => store, openServiceState, openBank };
+  return { openStore: async () => store, openQuotas, openServiceState, openBank };
 }

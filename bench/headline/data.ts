@@ -1,20 +1,27 @@
 /** The headline data sets and their access distribution. */
 import { VALUE_BYTES, ZIPF_EXPONENT } from "../key-load.ts";
-import type { DataSet } from "./scenarios.ts";
+import { type DataSet, SMALL_DATA } from "./scenarios.ts";
 
 /** A prime that scatters the popular keys over the names. */
 const SCATTER = 7919;
 const FILL_CALLERS = 1024;
+const ZIPF_DRAWS = 2 ** 19;
 
 /** A name that is unique to the data set. */
-export function nameOf({ keys, shards }: DataSet): string {
-  return shards === undefined ? `store-${keys}` : `store-${keys}-on-${shards}`;
+export function nameOf({ keys, shards, stores, hasQuotas }: DataSet): string {
+  const layout = `${shards ? `-on-${shards}` : ""}${stores ? `-in-${stores}` : ""}`;
+  return `${hasQuotas ? "quotas" : "store"}-${keys}${layout}`;
 }
 
 /** The key with a popularity rank. All have equal lengths, so none is a prefix of another. */
 export function keyAt({ keys }: DataSet, rank: number): string {
   const number = keys % SCATTER === 0 ? rank : (rank * SCATTER) % keys;
   return `key-${String(number).padStart(String(keys - 1).length, "0")}`;
+}
+
+/** The number in a key's name. */
+export function numberOf(key: string): number {
+  return Number(key.slice("key-".length));
 }
 
 let writes = 0;
@@ -53,6 +60,20 @@ export function drawKeys(data: DataSet, count: number): string[] {
     names.set(low, name);
     return name;
   });
+}
+
+/**
+ * Returns the source of a process's keys. Those of a large data set are uniform and drawn anew for
+ * each call, because popular keys or a repeating list would stay in the caches.
+ */
+export function keySource(data: DataSet): () => string {
+  if (data.keys > SMALL_DATA.keys) return () => keyAt(data, Math.floor(Math.random() * data.keys));
+  const drawn = drawKeys(data, ZIPF_DRAWS);
+  let next = 0;
+  return () => {
+    next = (next + 1) % ZIPF_DRAWS;
+    return drawn[next] ?? "";
+  };
 }
 
 /** Calls `write` for every key, with bounded concurrency. */

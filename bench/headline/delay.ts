@@ -3,10 +3,12 @@ import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { join } from "node:path";
-import { cpuOf, LOOPBACK, type Network } from "../contenders/peers.ts";
+import { cpuOf, isInsecure, LOOPBACK, type Network } from "../contenders/peers.ts";
 import { median } from "./results.ts";
 
 const DELAYED: Network = { listen: "192.0.2.1", dial: "192.0.2.2" };
+/** Required beyond loopback. It can be public, because the network is private to the benchmark. */
+const SECRET = "raft-kv-benchmark-delayed-network";
 
 /** These paths hold for the source file and for its bundle in bench/dist. */
 const SOURCE = join(import.meta.dirname, "../headline/delay.c");
@@ -40,7 +42,8 @@ export function prepareSlowSync(directory: string, addedMs: number): { env: Node
 
 /** The network in which this process runs. */
 export function currentNetwork(): Network {
-  return process.env.RAFT_KV_BENCH_RELAY === undefined ? LOOPBACK : DELAYED;
+  if (process.env.RAFT_KV_BENCH_RELAY === undefined) return LOOPBACK;
+  return isInsecure() ? DELAYED : { ...DELAYED, secret: SECRET };
 }
 
 function runOrThrow(command: string, args: readonly string[]): void {

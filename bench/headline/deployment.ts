@@ -83,7 +83,7 @@ async function startServers(
     case "clients":
     case "local-clients": {
       const { servers, seeds } = await startServeCluster(directory, network);
-      return { servers, endpoints: forAll({ kind: name, seeds }) };
+      return { servers, endpoints: forAll({ kind: name, seeds, secret: network.secret }) };
     }
     case "shared": {
       const options = { dataDir: directory, shared: true };

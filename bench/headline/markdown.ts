@@ -63,7 +63,7 @@ function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, st
   const threadText = `${microsecondsText(of("threadMicroseconds"))}${thread ? ` (${thread})` : ""}`;
   const versus = (figure: Figure) => timesText(ratioToRedis(result, name, figure));
   const relay = result.delayMs === 0 ? {} : { "Relay CPU": percentText(of("relayCores")) };
-  if (scenarioOf(result).load.kind === "http") {
+  if (scenarioOf(result).load.kind !== "store") {
     return {
       "Requests/s": rate,
       p50: timeText(of("p50")),
@@ -133,7 +133,7 @@ export function headlineMarkdown(results: readonly ScenarioResult[]): string[] {
     const inGroups = (...groups: string[]) =>
       results.filter((it) => it.delayMs === delayMs && groups.includes(scenarioOf(it).group));
     lines.push("", `### ${networkText(delayMs)}`, ...summaryTable(inGroups("main")));
-    lines.push(...detailTable(inGroups("main", "further")), ...detailTable(inGroups("http")));
+    lines.push(...detailTable(inGroups("main", "further")), ...detailTable(inGroups("open-loop")));
   }
   return lines;
 }

@@ -53,6 +53,19 @@ async function httpLoad({ applications }: Deployment, timing: Timing): Promise<L
   return async (window) => [await runArrivals(send, timing.requestsPerSecond, window)];
 }
 
+async function prepareLoad(
+  deployment: Deployment,
+  { load }: Scenario,
+  timing: Timing,
+): Promise<Load> {
+  if (load.kind === "http") return httpLoad(deployment, timing);
+  if (load.kind === "store") return storeLoad(deployment, load);
+  const { applications } = deployment;
+  const perSecond = load.perSecond / applications.length;
+  return (window) =>
+    Promise.all(applications.map((it) => it.call("arrive", { perSecond, window })));
+}
+
 export function windowAfter(warmUpSeconds: number, seconds: number): Window {
   const from = sharedNow() + warmUpSeconds * 1000;
   return { from, to: from + seconds * 1000 };
@@ -140,6 +153,12 @@ export async function checkFreshness(
   }
 }
 
+/** Throws if any command so far was lost or repeated on an audited key. */
+async function audit({ applications }: Deployment, data: DataSet): Promise<void> {
+  const all = await Promise.all(applications.map((it) => it.call("receipts", data)));
+  await applications[0]?.call("audit", all);
+}
+
 export interface Observer {
   /** A contender begins to load the scenario's data, if it lacks it. */
   onPrepare(deployment: Deployment): void;
@@ -163,9 +182,10 @@ export async function measureScenario(
     try {
       onPrepare(deployment);
       await deployment.use(data);
-      const prepared =
-        load.kind === "http" ? httpLoad(deployment, timing) : storeLoad(deployment, load);
-      entries.set(deployment, { load: await prepared, rounds: [] });
+      entries.set(deployment, {
+        load: await prepareLoad(deployment, scenario, timing),
+        rounds: [],
+      });
     } catch (error) {
       await onFailure(deployment, error);
     }
@@ -180,6 +200,7 @@ export async function measureScenario(
         if (load.kind === "store") await refill(deployment, load, timing);
         rounds.push(await measureRound(deployment, run, { ...timing, seconds }));
         await checkFreshness(deployment.applications, data);
+        if (data.hasQuotas) await audit(deployment, data);
       } catch (error) {
         entries.delete(deployment);
         await onFailure(deployment, error);

@@ -2,11 +2,15 @@
 
 export const PROCESSES = 3;
 
-/** The contents of a store. Each is a keyspace of its own in raft-kv. */
+/** The contents of a store. Each has its own keyspaces in raft-kv. */
 export interface DataSet {
   readonly keys: number;
   /** A fixed number of shards. Without it, the store has default options. */
   readonly shards?: number;
+  /** The number of stores among which raft-kv divides the keys, if there are several. */
+  readonly stores?: number;
+  /** Whether the values are quotas, and each write is the application's own command. */
+  readonly hasQuotas?: boolean;
 }
 
 export const SMALL_DATA: DataSet = { keys: 10_000 };
@@ -40,6 +44,13 @@ export interface StoreLoad {
   readonly blocksOthers?: boolean;
 }
 
+/** Open-loop writes to the store. */
+interface ArrivalLoad {
+  readonly kind: "arrivals";
+  /** The total of all processes. */
+  readonly perSecond: number;
+}
+
 /** Open-loop requests to the HTTP service. */
 export interface HttpLoad {
   readonly kind: "http";
@@ -58,9 +69,9 @@ export interface Scenario {
   readonly name: string;
   readonly title: string;
   /** The report section. Only `main` is in the headline plot. `further` is not repeated with delay. */
-  readonly group: "main" | "further" | "http";
+  readonly group: "main" | "further" | "open-loop";
   readonly data: DataSet;
-  readonly load: StoreLoad | HttpLoad;
+  readonly load: StoreLoad | ArrivalLoad | HttpLoad;
   readonly contenders: readonly ContenderName[];
   readonly targets: readonly Target[];
 }
@@ -107,6 +118,28 @@ function busyClient(what: "reads" | "writes"): Scenario {
   };
 }
 
+function fixedRate(thousands: number): Scenario {
+  return {
+    name: `rate${thousands}k`,
+    title: `Writes arriving at ${thousands},000 per second`,
+    group: "open-loop",
+    data: SMALL_DATA,
+    load: { kind: "arrivals", perSecond: thousands * 1000 },
+    contenders: ["members", "clients", "redis"],
+    targets: [],
+  };
+}
+
+function ownCommand(name: string, keys: number, ...targets: Target[]): Scenario {
+  return {
+    ...mix(name, 0, 32, ...targets),
+    title: `Own command or Lua script, 32 callers per process, ${keys.toLocaleString("en-US")} keys`,
+    group: "further",
+    data: { keys, hasQuotas: true },
+    contenders: ["members", "redis"],
+  };
+}
+
 function fixedShards(shards: number, ...targets: Target[]): Scenario {
   const writes = mix(`shards${shards}`, 0, 32, ...targets);
   return {
@@ -142,9 +175,10 @@ export const SCENARIOS: readonly Scenario[] = [
     mix("read95x32", 95, 32, throughput("members", 3)),
     throughput("local-clients", 2.5),
   ),
-  withLocalClients(mix("read50x32", 50, 32, throughput("members", 1.7))),
-  mix("writex32", 0, 32, throughput("members", 1.4), throughput("clients", 1.1)),
-  mix("write", 0, 1, throughput("members", 1.1), throughput("clients", 0.9)),
+  withLocalClients(mix("read50x32", 50, 32, throughput("members", 2.2))),
+  mix("writex32", 0, 32, throughput("members", 2), throughput("clients", 1.5)),
+  mix("write", 0, 1, throughput("members", 1.4), throughput("clients", 1.1)),
+  { ...mix("writex256", 0, 256), group: "further", contenders: ["members", "clients", "redis"] },
   {
     name: "blocked",
     title: "95% reads, 1 caller, two processes blocked half the time",
@@ -171,19 +205,30 @@ export const SCENARIOS: readonly Scenario[] = [
     group: "further",
     contenders: ["shared", "one-redis"],
   },
+  fixedRate(2),
+  fixedRate(20),
   {
     name: "http",
     title: "HTTP service with sessions and a rate limit",
-    group: "http",
+    group: "open-loop",
     data: SMALL_DATA,
     load: { kind: "http" },
     contenders: ["members", "clients", "redis"],
     targets: [latency("members", 1), latency("clients", 1.1)],
   },
+  ownCommand("command", SMALL_DATA.keys, throughput("members", 2)),
+  {
+    ...mix("stores8", 0, 32, throughput("members", 0.9)),
+    title: "Writes, 32 callers per process, eight stores",
+    group: "further",
+    data: { ...SMALL_DATA, stores: 8 },
+    contenders: ["members", "clients", "redis"],
+  },
   ...[1, 3, 6].map((shards) => fixedShards(shards)),
   fixedShards(16, throughput("members", 0.5)),
   fixedShards(64),
+  ownCommand("large-command", 1_000_000, throughput("members", 1.6)),
   manyKeys(mix("large-read95x32", 95, 32)),
   manyKeys(mix("large-read50x32", 50, 32)),
-  manyKeys(mix("large-writex32", 0, 32, throughput("members", 1))),
+  manyKeys(mix("large-writex32", 0, 32, throughput("members", 1.4))),
 ];

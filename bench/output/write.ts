@@ -2,6 +2,7 @@
 import { mkdirSync, writeFileSync } from "node:fs";
 import { arch, cpus, platform } from "node:os";
 import { join } from "node:path";
+import { isInsecure } from "../contenders/peers.ts";
 import { headlineMarkdown } from "../headline/markdown.ts";
 import { headlinePlot } from "../headline/plot.ts";
 import type { HeadlineResults } from "../headline/results.ts";
@@ -26,6 +27,7 @@ export function writeReport(
   };
   const head = [
     `Node.js ${machine.node}, ${machine.platform}, ${machine.cores} x ${machine.processor}`,
+    `raft-kv ${isInsecure() ? "without TLS (`--insecure`)" : "with TLS, its default"}; peers without TLS`,
     `peers: ${peers.found.join(", ") || "none"}`,
     ...peers.skipped.map((why) => `skipped: ${why}`),
     ...headline.notes,
@@ -56,6 +58,7 @@ export function writeReport(
     date: new Date().toISOString(),
     machine,
     extent,
+    insecure: isInsecure(),
     found,
     skipped,
     headline,

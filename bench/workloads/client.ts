@@ -14,9 +14,10 @@ const STARTUP_TIMEOUT_MS = 30_000;
 
 async function measureCluster(context: Context, secret?: string): Promise<Measure[]> {
   const directory = join(context.directory, secret === undefined ? "plain" : "secured");
-  const { servers, seeds } = await startServeCluster(directory, LOOPBACK, secret);
+  const access = secret === undefined ? { insecure: true } : { secret };
+  const { servers, seeds } = await startServeCluster(directory, LOOPBACK, access);
   try {
-    const connection = await connect({ seeds, secret, connectTimeout: STARTUP_TIMEOUT_MS });
+    const connection = await connect({ seeds, ...access, connectTimeout: STARTUP_TIMEOUT_MS });
     try {
       const store = await openStore({ kv: connection.kv });
       await waitForReplicas(connection.kv);
@@ -52,7 +53,11 @@ async function measureStartup(
       process.execPath,
       [join(import.meta.dirname, "first-answer.mjs"), ...seeds],
       {
-        env: { ...process.env, RAFT_KV_SECRET: secret },
+        env: {
+          ...process.env,
+          RAFT_KV_SECRET: secret,
+          RAFT_KV_INSECURE: String(secret === undefined),
+        },
         stdio: ["ignore", "pipe", "inherit"],
       },
     );

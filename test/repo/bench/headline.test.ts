@@ -3,11 +3,18 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { NO_PEERS } from "../../../bench/contenders/peers.ts";
 import { runCallers, sharedNow } from "../../../bench/headline/closed-loop.ts";
-import { drawKeys, keyAt, newValue } from "../../../bench/headline/data.ts";
+import { drawKeys, keyAt, keySource, newValue } from "../../../bench/headline/data.ts";
 import { createHistogram, merge, quantileOf, record } from "../../../bench/headline/histogram.ts";
 import { headlineMarkdown } from "../../../bench/headline/markdown.ts";
 import { runArrivals } from "../../../bench/headline/open-loop.ts";
 import { headlinePlot } from "../../../bench/headline/plot.ts";
+import {
+  checkReceipts,
+  type Quota,
+  type Quotas,
+  quotaStore,
+  type Receipts,
+} from "../../../bench/headline/quotas.ts";
 import {
   evaluateTargets,
   type Round,
@@ -58,21 +65,52 @@ test("the data set has 10,000 keys and 100-byte values, and the top key gets 9.8
   expect(top.length / 200_000).toBeCloseTo(0.098, 2);
 });
 
+test("the keys of a large data set are uniform, and do not repeat in a cycle", () => {
+  const keys = 1_000_000;
+  const distinct = new Set(Array.from({ length: keys }, keySource({ keys })));
+  expect(distinct.size / keys).toBeCloseTo(1 - 1 / Math.E, 2);
+});
+
+test.each([
+  ["lost", 0],
+  ["repeated", 2],
+])("the audit catches a %s command", async (_, faultyStep) => {
+  let [quota, step]: [Quota, number] = [{ used: 0, note: "" }, 1];
+  const quotas: Quotas = {
+    read: async () => quota,
+    use: async (_key, note) => {
+      const { used } = quota;
+      quota = { used: used + step, note };
+      return used + 1;
+    },
+  };
+  const all: Receipts[] = [new Map(), new Map()];
+  const useInEach = async () => {
+    for (const receipts of all) await quotaStore(quotas, receipts).set(KEY_NAMES[0]!, "note");
+  };
+  await useInEach();
+  await checkReceipts(quotas, all);
+  step = faultyStep;
+  await useInEach();
+  await expect(checkReceipts(quotas, all)).rejects.toThrow("was lost or repeated");
+});
+
 test.each([
   ["nothing", () => undefined],
   ["another key's value", () => newValue("key-none")],
   ["a truncated value", (key: string) => newValue(key).slice(0, 50)],
 ])("a round fails if a read returns %s", async (_, read) => {
   const store = { get: async (key: string) => read(key), set: async () => {} };
-  await expect(runCallers(store, KEY_NAMES, 1, 1, windowOf(0, 60_000))).rejects.toThrow(
+  await expect(runCallers(store, keySource(SMALL_DATA), 1, 1, windowOf(0, 60_000))).rejects.toThrow(
     "not written to it",
   );
 });
 
 test("a call that outlasts the round counts for latency, but not for throughput", async () => {
+  const nextKey = keySource(SMALL_DATA);
   const window = windowOf(0, 1000);
   const store = { get: async () => {}, set: () => sleep(window.to - sharedNow() + 20) };
-  const { operations, reads, writes } = await runCallers(store, KEY_NAMES, 3, 0, window);
+  const { operations, reads, writes } = await runCallers(store, nextKey, 3, 0, window);
   expect([operations, countOf(reads), countOf(writes)]).toEqual([0, 0, 3]);
 });
 
@@ -192,7 +230,17 @@ function selectionOf(...args: string[]) {
 
 test("the default run is the headline set on both networks, and --all adds the rest", () => {
   const contenders = ["members", "clients", "local-clients", "redis"];
-  const repeated = ["read100", "read95", "read95x32", "read50x32", "writex32", "write", "http"];
+  const repeated = [
+    "read100",
+    "read95",
+    "read95x32",
+    "read50x32",
+    "writex32",
+    "write",
+    "rate2k",
+    "rate20k",
+    "http",
+  ];
   const variants = [
     {
       delayMs: 0,
