@@ -20,7 +20,8 @@ const OPEN_WARNING = expect.stringContaining("every user of this machine can rea
 let home: string;
 beforeEach(() => {
   home = scratchDirectory();
-  vi.stubEnv("RAFT_KV_HOME", home);
+  // A secret in the temporary directory would be used too.
+  vi.stubEnv("RAFT_KV_HOME", home).stubEnv("TMPDIR", home);
 });
 afterEach(() => void vi.unstubAllEnvs());
 
