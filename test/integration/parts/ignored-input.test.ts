@@ -1,4 +1,7 @@
 /** Input that would be dropped is rejected; extra arguments of callbacks and handlers are not. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { runInNewContext } from "node:vm";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { openRateLimitStore } from "../../../ts/adapters/express-rate-limit.ts";
 import { openKeyvStore } from "../../../ts/adapters/keyv.ts";
@@ -16,8 +19,13 @@ class OrderId {
   }
 }
 
+const UNSTORABLE = new Map<unknown, unknown>([
+  ["id", [new OrderId()]],
+  ["symbol", { [Symbol("currency")]: "EUR" }],
+]);
+
 const register: ValuePerKey = {
-  command: (_value, _size, _key, next) => [next, 1, next === "id" ? [new OrderId()] : next, 1],
+  command: (_value, _size, _key, next) => [next, 1, UNSTORABLE.get(next) ?? next, 1],
   query: (value) => [value, 1],
 };
 
@@ -162,6 +170,54 @@ it("rejects private state wherever values are stored", async () => {
   ]) {
     await expect(store()).rejects.toThrow("OrderId with private state");
   }
+});
+
+it("rejects data under a symbol, but not a hidden mark", async () => {
+  const currency = Symbol("currency");
+  const data = { price: { cents: 5, [currency]: "EUR" } };
+  const foreign: unknown = runInNewContext(`({ price: { [Symbol("currency")]: "EUR" } })`);
+  for (const store of [
+    () => api.queue.add(data),
+    () => api.cache.wrap("price", () => data),
+    () => api.values.command("price", data),
+    () => api.values.command("price", foreign),
+  ]) {
+    await expect(store()).rejects.toThrow(/\.price is .* with the property Symbol\(currency\)/);
+  }
+  await expect(api.values.command("price", "symbol")).rejects.toThrow("Symbol(currency)");
+  const marked = Object.defineProperty({ cents: 5 }, currency, { value: "EUR" });
+  expect(await api.values.command("price", marked)).toEqual({ cents: 5 });
+});
+
+it("reports a thrown system error, although it could not be stored", async () => {
+  const fail = (): never => readFileSync(join(import.meta.dirname, "missing")) as never;
+  const { kv } = api;
+  const module: ValuePerKey = { command: fail, query: fail };
+  await kv.openKeyspace("failing", module, null, { maxShards: 1 });
+  for (const node of cluster.nodes) {
+    await cluster.waitFor("the keyspace", async () =>
+      (await node.kv.listKeyspaces()).includes("failing"),
+    );
+    await expect(node.kv.command("failing", "key", null)).rejects.toMatchObject({
+      code: "COMMAND_FAILED",
+      cause: { message: expect.stringContaining("ENOENT") },
+    });
+  }
+  await expect(api.cache.wrap("file", fail)).rejects.toMatchObject({ code: "ENOENT" });
+  expect(await api.cache.wrap("file", () => "found")).toBe("found");
+
+  const queue = await parts.openQueue("failing-jobs", { kv });
+  const worker = queue.work(fail);
+  await queue.add(null, { attempts: 2, backoff: 1 });
+  await cluster.waitFor("a dead job", async () => (await queue.counts()).dead === 1);
+  expect(JSON.stringify(await queue.dead(1))).toContain("ENOENT");
+  await worker.close();
+
+  await api.schedules.run("failing", { every: 100 }, fail);
+  await cluster.waitFor("a failed run", async () =>
+    JSON.stringify(await api.schedules.list()).includes("ENOENT"),
+  );
+  await api.schedules.remove("failing");
 });
 
 it("returns a Buffer as a Buffer on every node, also under a Buffer key", async () => {

@@ -4,10 +4,12 @@ import { CHUNKED_MAP_ENTRIES_MIN, VALUE_NESTING_MAX } from "../limits.ts";
 import {
   describeUnclonable,
   kindOf,
+  lostSymbol,
   type ObjectKind,
   objectKind,
   SPECIAL_OBJECTS,
 } from "./kind.ts";
+import { LazyMap } from "./lazy-map.ts";
 import { usesLegacyRules } from "./legacy-rules.ts";
 import { writeName } from "./name-cache.ts";
 import { writeBigint, writeFloat64, writeNumber } from "./number.ts";
@@ -106,7 +108,7 @@ function encodeObject(w: Writer, value: object, e: Encoding, depth: number): voi
     return;
   }
   const kind = objectKind(value);
-  if (kind === "unclonable") {
+  if (kind === "unclonable" || (kind === "plain" && lostSymbol(value) !== undefined)) {
     e.drop(w, describeUnclonable(value));
     return;
   }
@@ -337,6 +339,7 @@ export function largeMapsEncoded(): number {
 
 // The entries are collected first, because a getter inside one may modify the Map.
 function writeMap(w: Writer, map: Map<unknown, unknown>, e: Encoding, depth: number): void {
+  LazyMap.fill(map);
   const size = mapSize.call(map) as number;
   writeByte(w, TAG.map);
   writeVarint(w, size);

@@ -4,7 +4,13 @@ import { X509Certificate } from "node:crypto";
 import { BlockList, SocketAddress } from "node:net";
 import { types } from "node:util";
 import { usesLegacyRules } from "./legacy-rules.ts";
-import { extraProperty, hasPrivateFields, hasPrivateState, isNative } from "./private-state.ts";
+import {
+  extraProperty,
+  hasPrivateFields,
+  hasPrivateState,
+  isNative,
+  symbolProperty,
+} from "./private-state.ts";
 import { UnsupportedRegExp } from "./unsupported-regexp.ts";
 import { isDetached, viewKind } from "./views.ts";
 
@@ -188,6 +194,11 @@ function losesContent(value: object): boolean {
   return isInstance(value) && !usesLegacyRules() && hasPrivateState(value);
 }
 
+/** Finds data that a plain object has under a symbol. Too costly to be part of `objectKind`. */
+export function lostSymbol(plain: object): symbol | undefined {
+  return usesLegacyRules() ? undefined : symbolProperty(plain);
+}
+
 /** Names a value that cannot be stored, with a remedy where the name does not suggest one. */
 export function describeUnclonable(value: unknown): string {
   const kind = kindOf(value);
@@ -196,6 +207,9 @@ export function describeUnclonable(value: unknown): string {
   const builtIn = builtInKind(value);
   const lost = builtIn && lostPart(value, builtIn);
   if (lost !== null) return `${kind} with ${lost} (copy what you need into a plain object)`;
+  const symbol = isInstance(value) ? undefined : lostSymbol(value);
+  if (symbol !== undefined)
+    return `${kind} with the property ${clip(String(symbol))} (give it a string name or remove it)`;
   if (isPlatformObject(value) || !losesContent(value)) return kind;
   return `${kind} with private state (convert it first, for example with toJSON() or toString())`;
 }

@@ -3,6 +3,7 @@
  * arguments and results. It is equivalent to encoding and decoding.
  */
 import { isPrimitive } from "./kind.ts";
+import { symbolProperty } from "./private-state.ts";
 import { SeenObjects } from "./seen.ts";
 import { detachString } from "./text.ts";
 
@@ -39,6 +40,7 @@ class PlainCopier {
   }
 
   private plain(value: Record<string, unknown>, depth: number): object | undefined {
+    if (symbolProperty(value) !== undefined) return undefined;
     const copy: Record<string, unknown> = {};
     for (const name in value) {
       // biome-ignore lint/suspicious/noPrototypeBuiltins: V8 knows the answer in this loop, but not that of `hasOwn`

@@ -60,11 +60,22 @@ export function extraProperty(
   object: object,
   stored: readonly PropertyKey[],
 ): string | symbol | undefined {
-  return Reflect.ownKeys(object).find((name) => {
-    if (BOOKKEEPING.has(name) || stored.includes(name)) return false;
-    const value: unknown = Object.getOwnPropertyDescriptor(object, name)?.value;
-    return value !== undefined && typeof value !== "function";
-  });
+  return Reflect.ownKeys(object).find((name) => !stored.includes(name) && holdsData(object, name));
+}
+
+/** Finds an enumerable symbol that holds data. Libraries hide their own marks from enumeration. */
+export function symbolProperty(object: object): symbol | undefined {
+  const symbols = Object.getOwnPropertySymbols(object);
+  if (symbols.length === 0) return undefined;
+  return symbols.find(
+    (name) => Object.prototype.propertyIsEnumerable.call(object, name) && holdsData(object, name),
+  );
+}
+
+function holdsData(object: object, name: string | symbol): boolean {
+  if (BOOKKEEPING.has(name)) return false;
+  const value: unknown = Object.getOwnPropertyDescriptor(object, name)?.value;
+  return value !== undefined && typeof value !== "function";
 }
 
 /** Whether a function is implemented in native code. */

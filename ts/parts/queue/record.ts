@@ -1,5 +1,6 @@
 /** The stored form of a job's data, settings and last failure. It is part of the data format. */
 import { serialize } from "node:v8";
+import { symbolProperty } from "../../base/codec/private-state.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { isPlainObject, optionError } from "../../base/validation.ts";
 import { copyValue } from "../../node/core-api.ts";
@@ -219,6 +220,7 @@ function isJson(value: unknown, walk: JsonWalk): boolean {
   // Throws for an instance with private state, which JSON would drop.
   if (typeof value.constructor === "function" && value.constructor.name !== "Object")
     copyValue(value);
+  if (symbolProperty(value) !== undefined) return false;
   for (const name in value) if (!isJson(value[name], walk)) return false;
   return true;
 }

@@ -247,17 +247,12 @@ export class ChunkedValue {
     });
   }
 
-  /** The value with Maps of its own. It shares their entries' objects, which no patch modifies. */
-  plainCopy(): unknown {
-    const maps = this.maps.map((map) => {
-      const copy = new Map<unknown, unknown>();
-      Map.prototype.forEach.call(map, (value, key) => copy.set(key, value));
-      return copy;
-    });
-    return readRest(this.rest, this.places, maps);
+  /** A copy of the value in which each chunked Map is replaced. */
+  withMaps(replace: (map: WatchedMap) => Map<unknown, unknown>): unknown {
+    return readRest(this.rest, this.places, this.maps.map(replace));
   }
 
-  /** Like `plainCopy`, for a copy that can `follow`. Both values must only be patched afterwards. */
+  /** A copy that can `follow` and shares the entries' objects. Both must only be patched afterwards. */
   follower(): ChunkedValue {
     const rest = this.segments().map((it, at): ValueChunk => [numberOfRest(at), it]);
     const copy = new ChunkedValue(rest, this.size, this.stored);
@@ -276,7 +271,7 @@ export class ChunkedValue {
   }
 
   /** Applies the chunks captured by another copy of the same value. */
-  follow(chunks: readonly ValueChunk[]): void {
+  follow(chunks: readonly ValueChunk[], apply: typeof WatchedMap.follow = WatchedMap.follow): void {
     const rest = this.segments();
     let isOther = false;
     for (const [number, content] of chunks) {
@@ -288,7 +283,7 @@ export class ChunkedValue {
       }
       if (content === null) this.weigh(number, 0);
       const map = this.maps[(place - 1) / 2] as WatchedMap;
-      WatchedMap.follow(map, number % NUMBERS, content && this.readEntry(number, content));
+      apply(map, number % NUMBERS, content && this.readEntry(number, content));
     }
     if (!isOther) return;
     let length = 0;

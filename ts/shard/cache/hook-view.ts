@@ -1,24 +1,30 @@
 /** The values that a hook receives for a chunked value. */
 import type { ValueChunk } from "../format/entry.ts";
 import type { ChunkedValue } from "./chunked-value.ts";
+import { MapHistory } from "./map-history.ts";
+import type { WatchedMap } from "./watched-map.ts";
 
-/** Up to this many Map entries, each hook call gets Maps that nothing changes afterwards. */
+/** Up to this many Map entries, a hook's Maps are copied at once. */
 export const HOOK_COPY_ENTRIES_MAX = 4_096;
 /** Counted per copied entry towards a batch's size, which bounds the time that its copies take. */
 const COPY_BYTES_PER_ENTRY = 16;
+/** The approximate memory of an undo record's entry, besides its content. */
+const UNDO_BYTES = 64;
 
 /**
- * Follows a chunked value command by command, for its hook.
+ * Follows a chunked value command by command, for its hook. The values that it hands out never
+ * change.
  *
- * Copying a larger value for each call would take milliseconds, however small the change. Its
- * `before` and `after` are therefore two lasting copies, one patch apart, which the next call reuses.
+ * Copying a larger value for each call would take milliseconds, however small the change. Its Maps
+ * are therefore versions of a `MapHistory`, which are copied only if the hook needs all entries.
  */
 export class HookView {
-  private readonly current: ChunkedValue;
-  /** The copy of a small value that was last handed out. */
-  private copy: unknown;
-  /** For a large value, the last `before` and the patch that it lacks. */
-  private previous: { value: ChunkedValue; lacks: readonly ValueChunk[] } | undefined;
+  private current: ChunkedValue;
+  private readonly histories = new Map<WatchedMap, MapHistory>();
+  /** The size of the patches in `histories`. */
+  private historyBytes = 0;
+  /** The value that was last handed out, until the next patch. */
+  private latest: unknown;
 
   /** Takes ownership of `value`. */
   constructor(value: ChunkedValue) {
@@ -27,9 +33,11 @@ export class HookView {
 
   /** The value after the last patch. */
   get value(): unknown {
-    if (!this.isCopied) return this.current.root;
-    this.copy ??= this.current.plainCopy();
-    return this.copy;
+    const { isCopied } = this;
+    this.latest ??= this.current.withMaps((map) =>
+      isCopied ? copyOf(map) : this.historyOf(map).version(),
+    );
+    return this.latest;
   }
 
   /** The cost of the next patch's copy, in the unit of a batch's size. */
@@ -39,20 +47,35 @@ export class HookView {
 
   /** Applies a command's patch, and returns the values before and after it. */
   follow(chunks: readonly ValueChunk[]): [before: unknown, after: unknown] {
-    const { current, previous } = this;
-    if (this.isCopied) {
-      this.previous = undefined;
-    } else {
-      previous?.value.follow(previous.lacks);
-      this.previous = { value: previous?.value ?? current.follower(), lacks: chunks };
-    }
-    const before = this.previous === undefined ? this.value : this.previous.value.root;
-    current.follow(chunks);
-    this.copy = undefined;
+    const before = this.value;
+    if (this.historyBytes > this.current.entries * UNDO_BYTES) this.startNewHistories();
+    this.current.follow(chunks, (map, number, entry) => this.historyOf(map).follow(number, entry));
+    for (const [, content] of chunks) this.historyBytes += UNDO_BYTES + (content?.length ?? 0);
+    this.latest = undefined;
     return [before, this.value];
+  }
+
+  /** A version that a hook keeps would otherwise retain every later change. */
+  private startNewHistories(): void {
+    this.current = this.current.follower();
+    this.histories.clear();
+    this.historyBytes = 0;
+  }
+
+  private historyOf(map: WatchedMap): MapHistory {
+    const history = this.histories.get(map) ?? new MapHistory(map);
+    this.histories.set(map, history);
+    return history;
   }
 
   private get isCopied(): boolean {
     return this.current.entries <= HOOK_COPY_ENTRIES_MAX;
   }
+}
+
+/** Shares the entries' objects, which no patch modifies. */
+function copyOf(map: WatchedMap): Map<unknown, unknown> {
+  const copy = new Map<unknown, unknown>();
+  Map.prototype.forEach.call(map, (value, key) => copy.set(key, value));
+  return copy;
 }

@@ -1,8 +1,11 @@
 /** Work on a large Map is proportional to the entries touched, and failures are rolled back. */
+import { inspect, isDeepStrictEqual } from "node:util";
 import { expect, it, vi } from "vitest";
 import { objectsDecoded } from "../../../../ts/base/codec/decoder.ts";
-import type { ValuePerKey } from "../../../../ts/index.ts";
-import { HOOK_COPY_ENTRIES_MAX } from "../../../../ts/shard/cache/hook-view.ts";
+import { LazyMap } from "../../../../ts/base/codec/lazy-map.ts";
+import { copyValue, type ValuePerKey } from "../../../../ts/index.ts";
+import { ChunkedValue, chunksOf } from "../../../../ts/shard/cache/chunked-value.ts";
+import { HOOK_COPY_ENTRIES_MAX, HookView } from "../../../../ts/shard/cache/hook-view.ts";
 import { WatchedMap } from "../../../../ts/shard/cache/watched-map.ts";
 import { openNode } from "../../../integration/node/support/nodes.ts";
 import { eventually } from "../../../integration/node/support/waiting.ts";
@@ -284,7 +287,6 @@ it.each(
     expect(calls.map(({ seen }) => seen)).toEqual(expected);
     // The leader and its hook each decode the value once.
     if (!isInTransaction) expect(decoded).toBeLessThan(3 * size);
-    if (size > ENTRIES) return;
     const kept = calls.map(({ before, after, member }) => [
       before?.has(member),
       after?.has(member),
@@ -294,3 +296,57 @@ it.each(
     expect(kept).toEqual(expected);
   },
 );
+
+type Numbers = Map<number, number>;
+
+/** A large Map as its leader changes it, and as its hook follows it. */
+function followedMap() {
+  const model: Numbers = new Map(
+    Array.from({ length: 2 * HOOK_COPY_ENTRIES_MAX }, (_, at) => [at, at]),
+  );
+  const load = () => new ChunkedValue(chunksOf(model)!, 1, () => []);
+  const [leader, view] = [load(), new HookView(load())];
+  const change = (edit: (map: Numbers) => void) => {
+    edit(model);
+    edit(leader.root as Numbers);
+    leader.capture(leader.root, 1);
+    return view.follow(leader.takeChanges()) as [Numbers, Numbers];
+  };
+  return { model, change };
+}
+
+it("the Maps that a hook keeps never change, and lookups copy none of them", () => {
+  const { model, change } = followedMap();
+  const kept: [version: Numbers, expected: Numbers][] = [];
+  using fill = vi.spyOn(LazyMap, "fill");
+  // Enough changes to start new histories.
+  for (let step = 0; step < 3 * HOOK_COPY_ENTRIES_MAX; step++) {
+    const key = (step * 7) % 1_000;
+    const was = model.get(key);
+    const [before, after] = change((map) => {
+      if (step % 3 !== 0) map.delete(key);
+      if (step % 3 !== 1) map.set(key, -step);
+    });
+    const isRight = before.get(key) === was && after.get(key) === model.get(key);
+    if (!isRight || after.size !== model.size) expect.fail(`step ${step}`);
+    if (step % 2_000 === 0) kept.push([after, new Map(model)]);
+  }
+  expect(fill.mock.calls.filter(([map]) => map instanceof LazyMap).length).toBe(0);
+  for (const [version, expected] of kept) {
+    const keys = Array.from({ length: 1_000 }, (_, key) => key);
+    expect(keys.map((key) => version.get(key))).toEqual(keys.map((key) => expected.get(key)));
+    expect([...version].join()).toBe([...expected].join());
+  }
+});
+
+it("a hook's large Map can be compared, shown, stored and changed, and never clones as empty", () => {
+  const { model, change } = followedMap();
+  const next = () => change((map) => map.set(0, map.get(0)! + 1));
+  expect(isDeepStrictEqual(...next())).toBe(false);
+  expect(inspect(next()[1])).toContain("0 => 2,");
+  expect(isDeepStrictEqual(copyValue(next()[1]), model)).toBe(true);
+  expect(isDeepStrictEqual(new Map(next()[1]), model)).toBe(true);
+  expect(() => structuredClone(next()[1])).toThrow("Pass copyValue(value)");
+  next()[0].clear();
+  expect(next()[1].size).toBe(model.size);
+});
