@@ -237,7 +237,8 @@ export class BackupScans {
     const [stored, status] = [groups.unbound(group), engine.shardInfo(group)];
     const isSound = () => groups.unbound(group) === stored && !host.unbound.isInQuarantine(group);
     if (stored === undefined || status === null || !isSound()) throw notLeader();
-    const reading = engine.readShard(group, from, Math.max(engine.timeOfDay(), status.time));
+    // Without the module, this node expires nothing, so its clock binds no later leader.
+    const reading = engine.readShard(group, from, status.time);
     if (reading === null) throw notLeader();
     const entries = new BackupReader(reading, from);
     return { shard: stored.name, index: status.applied, entries, isSound };

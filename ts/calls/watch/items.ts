@@ -1,6 +1,14 @@
 /** Decodes a shard's change feed. The layout is defined in `crates/engine/src/shards/feed`. */
 import { type KeyIdentity, readKey } from "../../base/codec/key.ts";
 import { Reader } from "../../base/codec/reader.ts";
+import {
+  CHANGED,
+  endOfItem,
+  endOfValue,
+  HEAD_BYTES,
+  PAGE_HEAD_BYTES,
+  VALUE_HEAD_BYTES,
+} from "../../replica/addon/feed-layout.ts";
 import { type KeyPrefix, prefixOf } from "./prefixes.ts";
 
 /** A change of a key, with its values as bytes. */
@@ -232,39 +240,24 @@ export interface FeedPage {
   /** The hash at which the next page starts. */
   readonly next: number;
   readonly items: readonly FeedItem[];
+  /** The items whose keys have expired and are still to be deleted. */
+  readonly expired?: ReadonlySet<FeedItem | undefined>;
 }
 
 /** Decodes the result of the engine's `currentRecords`. */
-export function readPage(bytes: Uint8Array): FeedPage {
+export function readPage(bytes: Uint8Array, expiredPositions: readonly number[] = []): FeedPage {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const [index, next] = [view.getFloat64(0, true), view.getUint32(8, true)];
-  return { index, next, items: [...itemsIn(bytes, view, 12)] };
+  const items = [...itemsIn(bytes, view, PAGE_HEAD_BYTES)];
+  return { index, next, items, expired: new Set(expiredPositions.map((at) => items[at])) };
 }
 
 const KINDS = ["changed", "gave", "took"] as const;
-const CHANGED = 0;
 /** A run of filtered changes of one entry: their count, and the last one's sequence number. */
 const SKIPPED = 3;
-/** Kind, log index, and the change's sequence number or the transfer id. */
-const HEAD_BYTES = 17;
-/** Size and length before a value. */
-const VALUE_HEAD_BYTES = 12;
 
 function* itemsIn(bytes: Uint8Array, view: DataView, from: number): Generator<FeedItem, void> {
   for (let at = from; at < bytes.length; at = endOfItem(view, at)) yield readItem(bytes, view, at);
-}
-
-function endOfItem(view: DataView, start: number): number {
-  let at = start + HEAD_BYTES + 4;
-  if (view.getUint8(start) !== CHANGED) return at;
-  at += 4 + view.getUint32(at, true);
-  return endOfValue(view, endOfValue(view, at));
-}
-
-/** A value starts with a presence byte. */
-function endOfValue(view: DataView, start: number): number {
-  const at = start + 1 + VALUE_HEAD_BYTES;
-  return view.getUint8(start) === 1 ? at + view.getUint32(at - 4, true) : start + 1;
 }
 
 function readItem(bytes: Uint8Array, view: DataView, start: number): FeedItem {

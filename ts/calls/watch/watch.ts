@@ -137,6 +137,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private cluster: string | null;
   private presentFrom: number;
   private pages: ScannedRange[];
+  /** The keys that the scan omitted as expired, until their next change. */
+  private readonly omitted = new Set<KeyIdentity>();
   private failure: unknown;
   private wake: () => void = () => undefined;
   /** Set while subscribed to the node's tails. */
@@ -380,7 +382,10 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         const { hash } = change;
         // Resuming amid keys with the same hash delivers all of those keys again.
         given.end = this.presentFrom = changes[at + 1]?.hash === hash ? hash : hash + 1;
-        if (this.isWanted(change)) yield new Change(this.readAhead.record(change), true);
+        if (this.isWanted(change)) {
+          if (page.expired?.has(change)) this.omitted.add(keyIdentity(change.key as Key));
+          else yield new Change(this.readAhead.record(change), true);
+        }
         if (this.plan.signal?.aborted) throw this.failure;
       }
       given.end = this.presentFrom = page.next;
@@ -432,6 +437,13 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     return page.group === group ? index <= page.index : !page.laterOwners.has(group);
   }
 
+  /** To the consumer, an omitted key does not exist, so its deletion is no change. */
+  private withoutOmitted(change: ChangedKey): ChangedKey | null {
+    const { omitted } = this;
+    if (omitted.size === 0 || !omitted.delete(keyIdentity(change.key as Key))) return change;
+    return change.after === null ? null : { ...change, before: null };
+  }
+
   private *deliver(arrival: PendingBatch): Generator<Change<K, Value>, void> {
     const { cursor, batch } = arrival;
     let first = batch.firstAfter(cursor.after);
@@ -447,9 +459,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       cursor.given = position - first + 1;
       if (item.kind === "gave") this.recordHandoff(cursor.group, item);
       else if (item.kind === "changed" && this.isWanted(item) && hasValueChanged(item)) {
-        if (!this.isIncluded(cursor.group, item)) {
-          yield new Change(this.readAhead.record(item), false);
-        }
+        const change = this.isIncluded(cursor.group, item) ? null : this.withoutOmitted(item);
+        if (change !== null) yield new Change(this.readAhead.record(change), false);
         if (this.plan.signal?.aborted) throw this.failure;
       }
     }

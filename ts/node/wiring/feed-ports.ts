@@ -18,7 +18,7 @@ import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { groupById, isGroupDeleted } from "../../cluster/placement/state.ts";
 import { EncodedResult } from "../../replica/machine/machine.ts";
-import { readPresent } from "../../shard/leader/read/reads.ts";
+import { readPresentLocally } from "../../shard/leader/read/present.ts";
 import {
   type FeedReply,
   type FeedSelection,
@@ -191,10 +191,9 @@ class NodeFeeds {
   private async present(group: number, read: PresentRead): Promise<FeedPage | null> {
     await scheduler.yieldIfDue();
     const remote = await this.readFromLeader(group, read, !this.hasReplica(group));
-    if (remote !== undefined) return remote.bytes && readPage(remote.bytes);
-    const page = readPresent(this.core.engine, group, read, false);
-    const bytes = page instanceof Promise ? await within(page, DISK_WAIT_MS, undefined) : page;
-    return bytes === ENDED ? null : bytes && readPage(bytes);
+    const found = remote ?? readPresentLocally(this.core.engine, group, read);
+    const reply = found instanceof Promise ? await within(found, DISK_WAIT_MS, undefined) : found;
+    return reply === ENDED ? null : reply.bytes && readPage(reply.bytes, reply.expired);
   }
 
   private async changes(

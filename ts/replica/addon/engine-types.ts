@@ -9,8 +9,7 @@ import type { Page } from "./pages.ts";
 import type { ReadLease } from "./read-lease.ts";
 
 /**
- * Pass as `now` to include every key that the log has not yet expired. A change feed must not
- * filter by the clock: a TTL renewal may be in flight, and renewals are not reported as changes.
+ * Pass as `now` to include every key that the log has not yet deleted.
  */
 export const NO_EXPIRY_FILTER = 0;
 

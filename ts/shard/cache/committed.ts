@@ -116,6 +116,11 @@ export function chunkCount(record: Uint8Array): number {
   return headOf(record).count;
 }
 
+/** A record's expiry field (see `encodeExpiryField`), or 0 for a missing key. */
+export function expiryFieldOf(record: Uint8Array | null): number {
+  return record === null ? 0 : headOf(record).due;
+}
+
 /** A record's header, and a view of the whole record. */
 interface Head extends Pick<Committed, "version" | "size"> {
   readonly view: DataView;

@@ -245,6 +245,11 @@ export class Leadership {
     return this.queues.busy().filter((key) => key.isBeingRenewed(now));
   }
 
+  /** Whether any stored key may have expired or have an alarm to fire. */
+  mayBeDue(now: number): boolean {
+    return this.scanner.mayBeDue(now);
+  }
+
   /** Schedules an expiry scan. */
   scheduleExpiryScan(): void {
     this.scanner.expect(0);

@@ -565,6 +565,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
     });
   }
 
+  mayHaveExpired(now: number): boolean {
+    return this.leaderInfo === null || this.leadership.mayBeDue(now);
+  }
+
   renewals(now: number): readonly CachedKey[] {
     return this.leaderInfo === null ? [] : this.leadership.renewals(now);
   }

@@ -422,6 +422,8 @@ export interface FeedReply {
   readonly tells?: true;
   /** The size of the changes before `ranges` were applied, if they were. */
   readonly unfiltered?: number;
+  /** The positions of the expired keys in a page for `present`. */
+  readonly expired?: readonly number[];
 }
 
 /** Answers to reads, in an `EncodedResult`. An `answer` read gives the query's own result. */

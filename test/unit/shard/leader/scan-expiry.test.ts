@@ -1,9 +1,11 @@
 /** A key that a read has shown as expired stays expired, whatever the next leader's clock says. */
+import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { type CallOptions, openStore, type Store } from "../../../../ts/index.ts";
 import { ExpiryScanner } from "../../../../ts/shard/leader/expiry/expiry.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf, replicaOf } from "../../../integration/node/support/internals.ts";
+import { scratchDirectory } from "../../../integration/node/support/nodes.ts";
 import { collect } from "../../../integration/node/support/waiting.ts";
 
 const MINUTE_MS = 60_000;
@@ -61,4 +63,50 @@ it("a follower's fast clock does not hide a key from stale reads", async () => {
   await vi.waitUntil(() => store.get("code", STALE), MINUTE_MS);
   setClock(follower, 2 * MINUTE_MS);
   expect([await store.get("code", STALE), await store.count(STALE)]).toEqual([1234, 1]);
+});
+
+it.each([
+  {},
+  { prefix: ["codes"] },
+  {
+    keys: [
+      ["codes", 1],
+      ["codes", 2],
+    ],
+  },
+])("a watch on %j shows neither an expired value nor its deletion", async (selection) => {
+  using _ = stallScanner();
+  await using cluster = await createTestCluster({ start: open });
+  await cluster.settled();
+  const leader = await cluster.leaderOf("store_0");
+  const store = await open(leader);
+  await store.set(["codes", 1], "expires", { ttl: MINUTE_MS });
+  await store.set(["codes", 2], "stays", { ttl: 60 * MINUTE_MS });
+  setClock(leader, 2 * MINUTE_MS);
+  expect(await store.count()).toBe(1);
+
+  const follower = await open(cluster.nodes.find((node) => node !== leader)!);
+  const seen: unknown[] = [];
+  for await (const { before, after } of follower.watch({ ...selection, present: true })) {
+    if (seen.push([before, after]) === 2) break;
+    await store.set(["codes", 1], "new");
+  }
+  expect(seen).toEqual([
+    [undefined, "stays"],
+    [undefined, "new"],
+  ]);
+});
+
+it("a backup ignores the fast clock of a leader without the module", async () => {
+  await using cluster = await createTestCluster({ start: (node) => node.kv.init() });
+  const [first, ...others] = cluster.nodes as [TestNode, TestNode, TestNode];
+  const store = await open(first);
+  await cluster.waitFor("three replicas", async () => {
+    return (await first.kv.shards("store"))?.[0]?.members.length === 3;
+  });
+  await store.set("code", 1234, { ttl: 10 * MINUTE_MS });
+  await cluster.kill(first);
+  for (const node of others) setClock(node, 20 * MINUTE_MS);
+  const backup = await others[0].fleet.admin.backup(join(scratchDirectory(), "backup"));
+  expect(backup).toMatchObject({ keys: 1 });
 });

@@ -15,14 +15,10 @@ import {
 import { previewOf } from "../../../base/codec/preview.ts";
 import { pause } from "../../../base/flow/deadline.ts";
 import { FEED_RANGES_MAX } from "../../../base/limits.ts";
-import {
-  type NativeEngine,
-  type NativeShardInfo,
-  NO_EXPIRY_FILTER,
-} from "../../../replica/addon/engine-types.ts";
+import type { NativeEngine, NativeShardInfo } from "../../../replica/addon/engine-types.ts";
 import { isUnreadable } from "../../../replica/addon/errors.ts";
 import { filterChanges } from "../../../replica/addon/filter-changes.ts";
-import { andThen, type MaybePromise, type Page } from "../../../replica/addon/pages.ts";
+import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
 import {
   EncodedResult,
   type Fetched,
@@ -51,6 +47,7 @@ import type { KeyLookup } from "../../read-cache/key-lookup.ts";
 import { statusImageOf } from "../shard-status.ts";
 import type { RangeCopy } from "../transfer/range-copy.ts";
 import { checkListRead, isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
+import { expiredAt, expiryFields, type PresentEngine, readRecords } from "./present.ts";
 import { checkSelection, readCount } from "./selection.ts";
 import type { Subscriptions } from "./subscriptions.ts";
 
@@ -106,21 +103,14 @@ export interface ReadShard extends HostedShard, ListedShard {
    * uncommitted.
    */
   unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined;
+  /** Whether any stored key may have expired at `now`. */
+  mayHaveExpired(now: number): boolean;
   /** The keys whose TTL has run out at `now`, while this leader has a renewal in flight. */
   renewals(now: number): readonly CachedKey[];
 }
 
-type Engine = Pick<
-  NativeEngine,
-  | "shardKeys"
-  | "changes"
-  | "currentRecords"
-  | "fetchRecord"
-  | "listShard"
-  | "findChunks"
-  | "selectKeys"
-  | "currentRecordsWithin"
->;
+type Engine = PresentEngine &
+  Pick<NativeEngine, "shardKeys" | "changes" | "listShard" | "findChunks" | "selectKeys">;
 
 /** Answers a read. Unless `waits` allows blocking, disk reads and queued keys return a promise. */
 export function answerRead(
@@ -205,7 +195,7 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
     case "feed":
       return readFeed(shard, engine, read);
     case "present":
-      return andThen(readPresent(engine, shard.group, read, waits), feed);
+      return readPresent(shard, engine, read, waits);
     case "chunk":
       return shard.rangeCopy.chunk(read, waits);
     case "changes":
@@ -287,17 +277,28 @@ function filtered(changes: Buffer, { ranges }: FeedRead): FeedReply {
   return { type: "feed", bytes: filterChanges(changes, ranges), unfiltered: changes.length };
 }
 
-/** Reads existing keys for a watch from the local replica. */
-export function readPresent(
-  engine: Pick<NativeEngine, "currentRecords" | "currentRecordsWithin">,
-  group: number,
-  { from, maxBytes, within }: PresentRead,
+/** Marks the expired keys instead of omitting them, so that a watch can skip their deletion too. */
+function readPresent(
+  shard: ReadShard,
+  engine: PresentEngine,
+  read: PresentRead,
   waits: boolean,
-): Page {
-  if (within === undefined)
-    return engine.currentRecords(group, from, NO_EXPIRY_FILTER, maxBytes, waits);
-  const [lower, upper] = [Buffer.from(within.lower, "latin1"), Buffer.from(within.upper, "latin1")];
-  return engine.currentRecordsWithin(group, from, lower, upper, maxBytes, waits);
+): MaybePromise<FeedReply | Refusal> {
+  type Reply = FeedReply | Refusal;
+  const { group } = shard;
+  const markExpired = (bytes: Buffer, now: number) =>
+    andThen<number[], Reply>(expiryFields(engine, group, bytes, waits), (fields) =>
+      andThen<number[] | Refusal, Reply>(
+        shard.scanAt(now, waits, (time) => expiredAt(time, fields)),
+        (expired) => (expired instanceof Refusal ? expired : { ...feed(bytes), expired }),
+      ),
+    );
+  const isDue = ({ hash, ends }: CachedKey) => hash >= read.from && ends !== 0 && ends <= shard.now;
+  return afterWrites(shard, isDue, waits, (now) =>
+    andThen<Buffer | null, Reply>(readRecords(engine, group, read, waits), (bytes) =>
+      bytes !== null && shard.mayHaveExpired(now) ? markExpired(bytes, now) : feed(bytes),
+    ),
+  );
 }
 
 function feed(bytes: Uint8Array | null): FeedReply {

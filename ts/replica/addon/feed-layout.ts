@@ -1,0 +1,35 @@
+/** Finds the items of a change feed. The layout is defined in `crates/engine/src/shards/feed`. */
+
+/** The kind of item that is a change of a key. */
+export const CHANGED = 0;
+/** Kind, log index, and the change's sequence number or the transfer id. */
+export const HEAD_BYTES = 17;
+/** Size and length before a value. */
+export const VALUE_HEAD_BYTES = 12;
+/** The log index and the next hash, before the items of a page. */
+export const PAGE_HEAD_BYTES = 12;
+
+/** The offset after an item. */
+export function endOfItem(view: DataView, start: number): number {
+  let at = start + HEAD_BYTES + 4;
+  if (view.getUint8(start) !== CHANGED) return at;
+  at += 4 + view.getUint32(at, true);
+  return endOfValue(view, endOfValue(view, at));
+}
+
+/** The offset after a value, which starts with a presence byte. */
+export function endOfValue(view: DataView, start: number): number {
+  const at = start + 1 + VALUE_HEAD_BYTES;
+  return view.getUint8(start) === 1 ? at + view.getUint32(at - 4, true) : start + 1;
+}
+
+/** The encoded keys in a result of the engine's `currentRecords`. */
+export function keysOfPage(page: Uint8Array): Uint8Array[] {
+  const view = new DataView(page.buffer, page.byteOffset, page.byteLength);
+  const keys: Uint8Array[] = [];
+  for (let at = PAGE_HEAD_BYTES; at < page.length; at = endOfItem(view, at)) {
+    const start = at + HEAD_BYTES + 8;
+    keys.push(page.subarray(start, start + view.getUint32(start - 4, true)));
+  }
+  return keys;
+}
