@@ -63,7 +63,7 @@ export function drawKeys(data: DataSet, count: number): string[] {
 }
 
 /**
- * Returns the source of a process's keys. Those of a large data set are uniform and drawn anew for
+ * Returns the source of a process's keys. Those of a large data set are uniform and drawn for
  * each call, because popular keys or a repeating list would stay in the caches.
  */
 export function keySource(data: DataSet): () => string {
