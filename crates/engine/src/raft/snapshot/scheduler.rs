@@ -137,11 +137,14 @@ mod tests {
 
     #[test]
     fn idle_groups_leave_the_budget_to_a_busy_one() {
-        let busy = || std::iter::repeat_n((0, MIB), 3200);
-        let alone = snapshots(1, busy())[0];
-        let beside = snapshots(65, (1..65).map(|group| (group, MIB / 2)).chain(busy()));
-        assert!(beside[0] <= alone + 5, "{} and {alone}", beside[0]);
-        assert_eq!(beside[1..], [1; 64]);
+        // The busy group pays a few snapshots while the others age, however long it then runs.
+        for mib in [640, 64_000] {
+            let busy = || std::iter::repeat_n((0, MIB), mib);
+            let alone = snapshots(1, busy())[0];
+            let beside = snapshots(65, (1..65).map(|group| (group, MIB / 2)).chain(busy()));
+            assert!(beside[0] <= alone + 8, "{} and {alone}", beside[0]);
+            assert_eq!(beside[1..], [1; 64]);
+        }
     }
 
     #[test]
