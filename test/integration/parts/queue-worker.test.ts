@@ -244,5 +244,8 @@ it("reports a job and leases the one that it triggered in one command", async ()
     await Promise.all([far.add("job"), hasRun]);
   }
   await waitUntilDrained(far);
-  expect(reports.slice(-4)).toEqual([...Array(3).fill("1 done, 1 leased"), "1 done, 0 leased"]);
+  // The counts can show the last job as done before its worker has the reply.
+  await expect
+    .poll(() => reports.slice(-4))
+    .toEqual([...Array(3).fill("1 done, 1 leased"), "1 done, 0 leased"]);
 });

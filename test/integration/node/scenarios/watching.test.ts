@@ -242,7 +242,9 @@ it("an entry that changes many large values is delivered in pages and can be res
   }
   const each = (size: number) =>
     Array.from({ length: KEYS }, (_, key) => `${key}: ${size} to ${size + 1}`);
-  expect(seen).toEqual([...each(CHUNKS), ...each(CHUNKS + 1)]);
+  // Concurrent commands on different keys commit in any order.
+  const rounds = [seen.slice(0, KEYS).sort(), seen.slice(KEYS).sort()];
+  expect(rounds).toEqual([each(CHUNKS).sort(), each(CHUNKS + 1).sort()]);
   const longest = Math.max(...read.mock.results.map(({ value }) => value.length));
   expect(longest).toBeLessThan(5 * 2 ** 20);
 });
