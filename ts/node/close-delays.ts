@@ -2,6 +2,7 @@
 
 import { RaftKVError } from "../base/errors.ts";
 import { checkOptions, invalidOption, validateInput } from "../base/validation.ts";
+import { DEFAULT_CALL_MS } from "../calls/call.ts";
 import { catchHookRejection, reportHookFailure } from "../config/logging/hook-failures.ts";
 import type { Gateway } from "./keyspaces/local-keyspaces.ts";
 import type { Active } from "./lifecycle-states.ts";
@@ -28,7 +29,7 @@ const { setTimeout, clearTimeout } = globalThis;
 /**
  * Tracks the work that delays `close`.
  *
- * The delay is zero without work, and never exceeds one second. Each callback runs at most once,
+ * The delay is zero without work, and never exceeds one second, except for held commands. Each callback runs at most once,
  * and not after its work is done. Calls made during the delay are awaited only if they start before
  * the original work is done, so steady traffic cannot keep the node open.
  */
@@ -38,6 +39,8 @@ export class CloseDelays {
   private readonly delays = new Set<DelayCloseOptions>();
   /** Calls that started during the delay. */
   private readonly later = new Set<object>();
+  /** Commands from before the delay that wait for earlier calls on their keys. */
+  private held = 0;
   private resume: (() => void) | undefined;
 
   /** Registers work and returns its completion callback. @throws `INVALID_OPTION`, `CLOSED` */
@@ -53,6 +56,13 @@ export class CloseDelays {
   follow<T>(call: Promise<T>): Promise<T> {
     if (this.gateway === undefined) return call.finally(this.enter(this.delays, {}));
     return this.delays.size === 0 ? call : call.finally(this.enter(this.later, {}));
+  }
+
+  /** Like `follow`, for a held command. It gets as long as a client's commands in flight. */
+  followHeld<T>(command: Promise<T>): Promise<T> {
+    if (this.gateway !== undefined) return this.follow(command);
+    this.held++;
+    return this.follow(command.finally(() => this.held--));
   }
 
   /** Runs `close` once all work is done or the delay is over. */
@@ -93,6 +103,9 @@ export class CloseDelays {
       }
       if (!this.isDone) await this.wait(STEP_MS[step]);
     }
+    let leftMs = DEFAULT_CALL_MS - CLOSE_FINISH_MS - CLOSE_STOP_MS;
+    for (; this.held > 0 && !this.isDone && leftMs > 0; leftMs -= CLOSE_STOP_MS)
+      await this.wait(CLOSE_STOP_MS);
     this.forget();
     this.gateway = undefined;
   }

@@ -15,7 +15,7 @@ export abstract class Endpoint {
   /** The work that `close` waits for. */
   readonly delays = new CloseDelays();
   /** The unfinished `atomic` operations, and the writes that wait for them. */
-  readonly order: CallOrder = new CallOrder((command) => this.delays.follow(command));
+  readonly order: CallOrder = new CallOrder((command) => this.delays.followHeld(command));
 
   /** Whatever serves the application's calls at present. */
   protected abstract gatewayIfAny(): Gateway | undefined;

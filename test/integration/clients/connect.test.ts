@@ -1,10 +1,12 @@
 /** `connect`: calls, errors and closing. */
-import { expect, it } from "vitest";
+
+import { expect, it, vi } from "vitest";
+import { pause } from "../../../ts/base/flow/deadline.ts";
 import { resolveClientOptions } from "../../../ts/config/options/client-options.ts";
 import { connect } from "../../../ts/index.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
-import { coreOf } from "../node/support/internals.ts";
+import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule, registerModule } from "../node/support/modules.ts";
 import { newNode, openNode } from "../node/support/nodes.ts";
 import { failOnUnhandledErrors } from "../node/support/unhandled.ts";
@@ -160,6 +162,25 @@ it("rejects member-only operations and stays usable", async () => {
     await expectCode(operation, "ACCESS_DENIED");
   await expect(kv.setKeyspacePolicy("counts", ONE_SHARD)).rejects.toThrow("serve --module");
   expect(await kv.command("counts", "a", "add")).toBe(1);
+});
+
+it("completes a command on close that waits for a slow atomic operation", async () => {
+  const client = await newClient((await startMembers(1)).seeds);
+  const counts = await openCounts(client);
+  await client.kv.atomic().command(counts, "a", "add").commit();
+  const { coordinator } = gatewayCoreOf(client);
+  const attempt = coordinator.attempt.bind(coordinator);
+  vi.spyOn(coordinator, "attempt").mockImplementationOnce(async (...given) => {
+    // Longer than the grace period of one second.
+    await pause(1_500);
+    return attempt(...given);
+  });
+  const calls = [
+    client.kv.atomic().command(counts, "a", "add").commit(),
+    counts.command("a", "add"),
+  ];
+  const [results] = await Promise.all([Promise.all(calls), client.close()]);
+  expect(results).toEqual([[2], 3]);
 });
 
 it("completes commands in flight on close, and ends waits and watches", async () => {
