@@ -3,6 +3,7 @@
  * pollution or an allocation out of proportion to its length.
  */
 import { VALUE_NESTING_MAX } from "../limits.ts";
+import { isNamedStack, splitNamedStack } from "./error-name.ts";
 import { SPECIAL_OBJECTS } from "./kind.ts";
 import { usesLegacyRules } from "./legacy-rules.ts";
 import { isNumberTag, readBigint, readFloat64, readNumber } from "./number.ts";
@@ -250,7 +251,10 @@ function decodeError(r: Reader, references: References, depth: number): Error {
   const error = new make();
   if (references !== null) references.push(error);
   const message = next(r, references, depth);
-  const stack = next(r, references, depth);
+  const isNamed = isNamedStack(r) && !usesLegacyRules();
+  const text = next(r, references, depth);
+  const [stack, name] = isNamed ? splitNamedStack(r, text as string) : [text];
+  if (name !== undefined) define(error, "name", name, false);
   if (message !== undefined) define(error, "message", message, false);
   // This node's own stack would say nothing about where the error came from.
   define(error, "stack", stack, false);

@@ -1,6 +1,7 @@
 /** Encodes values that the structured clone algorithm supports. Each getter runs once. */
 import { types } from "node:util";
 import { CHUNKED_MAP_ENTRIES_MIN, VALUE_NESTING_MAX } from "../limits.ts";
+import { writeNamedStack } from "./error-name.ts";
 import {
   describeUnclonable,
   kindOf,
@@ -17,8 +18,8 @@ import { SeenObjects } from "./seen.ts";
 import { TAG } from "./tags.ts";
 import { SLICED_STRING_LENGTH_MIN, writeText } from "./text.ts";
 import { UnsupportedRegExp } from "./unsupported-regexp.ts";
-import { bytesIn, errorKind, getter, viewKind } from "./views.ts";
-import { type Writer, writeByte, writeBytes, writeVarint } from "./writer.ts";
+import { bytesIn, ERRORS, errorKind, getter, viewKind } from "./views.ts";
+import { type Writer, writeByte, writeBytes, writePaddedVarint, writeVarint } from "./writer.ts";
 
 /** Thrown internally for an unclonable part. A symbol avoids the cost of a stack trace. */
 export const UNCLONABLE: unique symbol = Symbol("unclonable");
@@ -178,6 +179,11 @@ function encodeAt(w: Writer, part: unknown, step: string, e: Encoding, depth: nu
   e.path.pop();
 }
 
+/** Names the part at a path. The store, among others, wraps a value in a property of that name. */
+export function describePath(path: string): string {
+  return `the value${path.replace(/^\.value(?![\w$])/, "")}`;
+}
+
 const IDENTIFIER = /^[A-Za-z_$][\w$]*$/;
 
 /** Formats a path segment: `.name` or `["odd name"]`. */
@@ -311,16 +317,9 @@ function writeRaw(w: Writer, bytes: Uint8Array): void {
   writeBytes(w, bytes);
 }
 
-/** A longer length takes all five bytes of a varint, which leaves no room for padding. */
-const PADDED_LENGTH_MAX = 2 ** 28 - 1;
-
 /** Marks the bytes as a Buffer by padding their length; see `TAG.bytes`. */
 function writeBuffer(w: Writer, bytes: Uint8Array): void {
-  writeVarint(w, bytes.length);
-  if (bytes.length <= PADDED_LENGTH_MAX) {
-    w.bytes[w.length - 1] = (w.bytes[w.length - 1] as number) | 0x80;
-    writeByte(w, 0);
-  }
+  writePaddedVarint(w, bytes.length);
   writeBytes(w, bytes);
 }
 
@@ -377,15 +376,19 @@ function writeSet(w: Writer, set: Set<unknown>, e: Encoding, depth: number): voi
 }
 
 function writeError(w: Writer, error: Error, e: Encoding, depth: number): void {
-  const kind = errorKind(error.name);
+  const name: unknown = error.name;
+  const kind = errorKind(name);
+  const hasOwnName = typeof name === "string" && name !== ERRORS[kind]?.name;
   const own: unknown = Object.getOwnPropertyDescriptor(error, "message")?.value;
   const message = own === undefined && error instanceof DOMException ? error.message : own;
-  const stack: unknown = e.stacks ? error.stack : undefined;
+  const given: unknown = e.stacks ? error.stack : undefined;
+  const stack = typeof given === "string" ? given : undefined;
   const cause = Object.getOwnPropertyDescriptor(error, "cause");
   writeByte(w, TAG.error);
   writeByte(w, kind);
   encode(w, message === undefined ? undefined : String(message), e, depth + 1);
-  encode(w, typeof stack === "string" ? stack : undefined, e, depth + 1);
+  if (hasOwnName && !usesLegacyRules()) writeNamedStack(w, stack, name);
+  else encode(w, stack, e, depth + 1);
   if (cause === undefined || !("value" in cause)) writeByte(w, TAG.end);
   else if (e.dropped === null) encode(w, cause.value, e, depth + 1);
   else encodeAt(w, cause.value, ".cause", e, depth + 1);

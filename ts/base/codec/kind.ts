@@ -8,11 +8,12 @@ import {
   extraProperty,
   hasPrivateFields,
   hasPrivateState,
+  hiddenProperty,
   isNative,
   symbolProperty,
 } from "./private-state.ts";
 import { UnsupportedRegExp } from "./unsupported-regexp.ts";
-import { isDetached, viewKind } from "./views.ts";
+import { hasNamedProperties, isBuiltInView, isDetached, viewKind } from "./views.ts";
 
 /** Whether a value is immutable and storable, which excludes functions and symbols. */
 export function isPrimitive(value: unknown): boolean {
@@ -91,13 +92,15 @@ export function objectKind(value: object): ObjectKind {
   const prototype: unknown = Object.getPrototypeOf(value);
   if (prototype === Object.prototype || prototype === null) return "plain";
   if (Array.isArray(value))
-    return prototype === Array.prototype || !losesFields(value) ? "array" : "unclonable";
+    return prototype === Array.prototype || lostFromArray(value) === null ? "array" : "unclonable";
   // Each `types` check is a native call, so the prototype selects which to try first.
-  if (prototype === Date.prototype && types.isDate(value)) return "date";
+  if (prototype === Date.prototype && types.isDate(value) && Object.keys(value).length === 0)
+    return "date";
   if (ArrayBuffer.isView(value)) {
     if (types.isSharedArrayBuffer(value.buffer) || isDetached(value)) return "unclonable";
-    if (types.isUint8Array(value)) return "bytes";
-    return viewKind(value) < 0 ? "unclonable" : "view";
+    const isBytes = types.isUint8Array(value);
+    if ((!isBytes && viewKind(value) < 0) || lostFromView(value) !== null) return "unclonable";
+    return isBytes ? "bytes" : "view";
   }
   const builtIn = builtInKind(value);
   if (builtIn !== null) return lostPart(value, builtIn) === null ? builtIn : "unclonable";
@@ -117,7 +120,6 @@ const STORED_PROPERTIES = {
   set: [],
   date: [],
   regexp: ["lastIndex"],
-  // The name stands for the class, which no value keeps.
   error: ["name", "message", "stack", "cause"],
 } as const;
 
@@ -136,6 +138,31 @@ function lostPart(value: object, kind: BuiltInKind): string | null {
   if (losesFields(value)) return "private state";
   const name = usesLegacyRules() ? undefined : extraProperty(value, STORED_PROPERTIES[kind]);
   return name === undefined ? null : `the property ${clip(String(name))}`;
+}
+
+function lostFromArray(array: readonly unknown[]): string | null {
+  // Only `Array.prototype`, of any realm, is an array itself.
+  if (usesLegacyRules() || Array.isArray(Object.getPrototypeOf(array))) return null;
+  if (hasPrivateFields(array)) return "private state";
+  const name = hiddenProperty(array);
+  return name === undefined ? null : `the property ${clip(String(name))}`;
+}
+
+function lostFromView(view: ArrayBufferView): string | null {
+  if (isBuiltInView(view) || usesLegacyRules()) return null;
+  if (hasPrivateFields(view)) return "private state";
+  return hasNamedProperties(view) ? "properties of its own" : null;
+}
+
+/** Names what any built-in type would lose. */
+function lostAddition(value: object): string | null {
+  if (Array.isArray(value)) return lostFromArray(value);
+  if (ArrayBuffer.isView(value))
+    return isDetached(value) || (viewKind(value) < 0 && !types.isUint8Array(value))
+      ? null
+      : lostFromView(value);
+  const builtIn = builtInKind(value);
+  return builtIn && lostPart(value, builtIn);
 }
 
 function losesFields(value: object): boolean {
@@ -204,8 +231,7 @@ export function describeUnclonable(value: unknown): string {
   const kind = kindOf(value);
   if (typeof value !== "object" || value === null) return kind;
   if (types.isProxy(value)) return `${kind} (pass the object that it wraps)`;
-  const builtIn = builtInKind(value);
-  const lost = builtIn && lostPart(value, builtIn);
+  const lost = lostAddition(value);
   if (lost !== null) return `${kind} with ${lost} (copy what you need into a plain object)`;
   const symbol = isInstance(value) ? undefined : lostSymbol(value);
   if (symbol !== undefined)

@@ -36,7 +36,8 @@ class PlainCopier {
     const prototype: unknown = Object.getPrototypeOf(value);
     if (prototype === Object.prototype) return this.plain(value as Record<string, unknown>, depth);
     if (prototype === Array.prototype && Array.isArray(value)) return this.array(value, depth);
-    return depth > 0 && prototype === OwnDate.prototype ? copyOfDate(value as Date) : undefined;
+    const isDate = depth > 0 && prototype === OwnDate.prototype && Object.keys(value).length === 0;
+    return isDate ? copyOfDate(value as Date) : undefined;
   }
 
   private plain(value: Record<string, unknown>, depth: number): object | undefined {

@@ -23,6 +23,9 @@ const NO_TRAITS: ClassTraits = { isNative: false, hasPrivateFields: false };
 const FIELD_ACCESS =
   /this\.#[\w$]+(?![\w$(])|private_?(?:field_?)?get\w*\)?\((?![^()]*"m")|\.get\(this\)/i;
 
+/** The declaration of a private instance field, unless it only looks like one. */
+const FIELD_DECLARATION = /(?<!static\s+|[.'"`])#[\w$]+(?=\s*[=;}\n])/g;
+
 /** Symbols that hold no content: the class's name, and the listeners of Node.js's base classes. */
 const BOOKKEEPING: ReadonlySet<PropertyKey> = new Set([
   Symbol.toStringTag,
@@ -63,6 +66,14 @@ export function extraProperty(
   return Reflect.ownKeys(object).find((name) => !stored.includes(name) && holdsData(object, name));
 }
 
+/** Finds data that an array has under a symbol or a non-enumerable name. */
+export function hiddenProperty(array: readonly unknown[]): string | symbol | undefined {
+  const isStored = (name: string | symbol) =>
+    typeof name === "string" &&
+    (name === "length" || Object.prototype.propertyIsEnumerable.call(array, name));
+  return Reflect.ownKeys(array).find((name) => !isStored(name) && holdsData(array, name));
+}
+
 /** Finds an enumerable symbol that holds data. Libraries hide their own marks from enumeration. */
 export function symbolProperty(object: object): symbol | undefined {
   const symbols = Object.getOwnPropertySymbols(object);
@@ -74,8 +85,8 @@ export function symbolProperty(object: object): symbol | undefined {
 
 function holdsData(object: object, name: string | symbol): boolean {
   if (BOOKKEEPING.has(name)) return false;
-  const value: unknown = Object.getOwnPropertyDescriptor(object, name)?.value;
-  return value !== undefined && typeof value !== "function";
+  const { get, value } = Object.getOwnPropertyDescriptor(object, name) ?? {};
+  return get !== undefined || (value !== undefined && typeof value !== "function");
 }
 
 /** Whether a function is implemented in native code. */
@@ -95,10 +106,16 @@ function traitsOf(prototype: object): ClassTraits {
     isNative: base.isNative || isNative(members.get("constructor")?.value),
     hasPrivateFields:
       base.hasPrivateFields ||
-      descriptors.some(({ get, value }) => FIELD_ACCESS.test(sourceOf(get ?? value))),
+      descriptors.some(({ get, value }) => usesPrivateField(sourceOf(get ?? value))),
   };
   traitsByPrototype.set(prototype, traits);
   return traits;
+}
+
+/** A field may also be read from a receiver other than `this`, as in `other?.#name`. */
+function usesPrivateField(source: string): boolean {
+  if (FIELD_ACCESS.test(source)) return true;
+  return source.match(FIELD_DECLARATION)?.some((name) => source.includes(`.${name}`)) === true;
 }
 
 function sourceOf(fn: unknown): string {

@@ -1,5 +1,5 @@
 /** Validates a callback's return value before it becomes state. */
-import { nameInPath } from "./encoder.ts";
+import { describePath, nameInPath } from "./encoder.ts";
 import { describeUnclonable, hasMethods, kindOf, objectKind } from "./kind.ts";
 import { validateEncodable } from "./value.ts";
 
@@ -46,7 +46,7 @@ function findUnstorable(
       const type = typeof part;
       const kind = type === "object" && part !== null ? objectKind(part as object) : null;
       if (kind === "unclonable" || type === "function" || type === "symbol") {
-        return `the value${paths?.[i]} is ${describeUnclonable(part)}`;
+        return `${describePath(paths?.[i] ?? "")} is ${describeUnclonable(part)}`;
       }
       if (kind === "plain" && hasMethods(part as object)) found = HAS_METHODS;
       if (kind !== null) addParts(part as object, kind, paths?.[i] ?? "", queue, paths);

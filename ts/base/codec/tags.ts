@@ -50,7 +50,10 @@ export const TAG = {
   arrayBuffer: 0x55,
   /** Kind of view, length in bytes, then bytes. */
   view: 0x56,
-  /** Kind of error, then message, stack and cause; `undefined` (cause: `end`) where it has none. */
+  /**
+   * Kind of error, then message, stack and cause; `undefined` (cause: `end`) where it has none. The
+   * stack may also hold a name; see `error-name.ts`.
+   */
   error: 0x57,
   /** Source and flags. */
   regexp: 0x58,

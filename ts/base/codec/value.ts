@@ -2,7 +2,7 @@
 
 import { messageOf, RaftKVError } from "../errors.ts";
 import { decode } from "./decoder.ts";
-import { Encoding, encode, type OnDropped, UNCLONABLE } from "./encoder.ts";
+import { describePath, Encoding, encode, type OnDropped, UNCLONABLE } from "./encoder.ts";
 import { isPrimitive } from "./kind.ts";
 import { withLegacyRules } from "./legacy-rules.ts";
 import { writeNumber } from "./number.ts";
@@ -265,7 +265,7 @@ export function toCloneError(value: unknown, error: unknown): RaftKVError {
   let problem: string | undefined;
   try {
     writeLeniently(new Writer(), value, new Encoding(), (path, kind) => {
-      problem ??= `the value${path} is ${kind}`;
+      problem ??= `${describePath(path)} is ${kind}`;
     });
   } catch {
     // The second pass failed too, so the path stays unknown.

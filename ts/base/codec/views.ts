@@ -1,6 +1,8 @@
 /** The numbering of typed array and error classes. It is stored, so the lists are append-only. */
 
-type ViewMaker = new (buffer: ArrayBuffer) => ArrayBufferView;
+import { isDeepStrictEqual } from "node:util";
+
+type ViewMaker = new (buffer: ArrayBuffer, byteOffset?: number, length?: number) => ArrayBufferView;
 
 /** Constructors of views; the index is what is encoded. */
 export const VIEWS: readonly { name: string; make: ViewMaker; unit: number }[] = [
@@ -63,6 +65,31 @@ export function isDetached(bytes: ArrayBuffer | ArrayBufferView): boolean {
 export function viewKind(view: ArrayBufferView): number {
   const name: unknown = typedArrayTag.call(view) ?? "DataView";
   return VIEWS.findIndex((kind) => kind.name === name);
+}
+
+const BUILT_IN_PROTOTYPES: ReadonlySet<unknown> = new Set([
+  Buffer.prototype,
+  Uint8Array.prototype,
+  ...VIEWS.map(({ make }) => make.prototype),
+]);
+
+/** Whether a view is an instance of a built-in class itself, not of a subclass. */
+export function isBuiltInView(view: ArrayBufferView): boolean {
+  return BUILT_IN_PROTOTYPES.has(Object.getPrototypeOf(view));
+}
+
+/**
+ * Whether a view has enumerable properties besides its elements. Listing its keys would make a
+ * string of every index, so it is compared with a bare view of the same memory. That still takes a
+ * microsecond or more, which is too slow for every Buffer.
+ */
+export function hasNamedProperties(view: ArrayBufferView): boolean {
+  const { buffer, byteOffset, byteLength } =
+    typedArrayTag.call(view) === undefined ? ofDataView : ofTypedArray;
+  const { make, unit } = VIEWS[viewKind(view)] ?? { make: Uint8Array as ViewMaker, unit: 1 };
+  const length = (byteLength.call(view) as number) / unit;
+  const bare = new make(buffer.call(view) as ArrayBuffer, byteOffset.call(view) as number, length);
+  return !isDeepStrictEqual(view, Object.setPrototypeOf(bare, Object.getPrototypeOf(view)));
 }
 
 /** Constructors of errors; the index is what is encoded. */

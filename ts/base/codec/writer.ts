@@ -104,3 +104,14 @@ export function hasBytes(w: Writer, bytes: Uint8Array): boolean {
   for (let at = 0; at < length; at++) if (w.bytes[at] !== bytes[at]) return false;
   return true;
 }
+
+/** A longer length takes all five bytes of a varint, which leaves no room for padding. */
+const PADDED_LENGTH_MAX = 2 ** 28 - 1;
+
+/** Writes a length with a final zero byte, a mark that does not change the number. */
+export function writePaddedVarint(w: Writer, length: number): void {
+  writeVarint(w, length);
+  if (length > PADDED_LENGTH_MAX) return;
+  w.bytes[w.length - 1] = (w.bytes[w.length - 1] as number) | 0x80;
+  writeByte(w, 0);
+}

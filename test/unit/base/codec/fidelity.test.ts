@@ -31,6 +31,8 @@ test.each([
   "x = 1; #id; get id() { return this.#id ??= Math.random() }",
   "x = 1; #calls = 0; call() { return this.#calls += 1 }",
   "unit = 'EUR'; [slot] = 5",
+  "unit = 'EUR'; #cents = 5; static cents(money) { return money?.#cents }",
+  "unit = 'EUR'; constructor() { Object.defineProperty(this, 'cents', { get: () => 5 }) }",
   "unit = 'EUR'; constructor() { Object.defineProperty(this, 'cents', { value: 5 }) }",
 ])("rejects class { %s } with its path and a remedy", (body) => {
   for (const target of ["esnext", "es2020"]) {
@@ -59,7 +61,7 @@ test("copies a class whose private methods TypeScript has compiled", () => {
   expect(copyValue(runInNewContext(outputText))).toEqual({ x: 1 });
 });
 
-test.each(["Map", "Set", "Date", "RegExp", "Error", "Array"])(
+test.each(["Map", "Set", "Date", "RegExp", "Error", "Array", "Uint8Array", "Float64Array"])(
   "rejects a subclass of %s with private fields, and copies one without",
   (base) => {
     const make = (body: string) => runInNewContext(`new (class extends ${base} { ${body} })()`);
@@ -75,8 +77,48 @@ test.each([
   [new AggregateError([1], "all"), "errors"],
   [Object.assign(new Map(), { max: 5 }), "max"],
   [Object.assign(new (class extends Date {})(), { zone: "CET" }), "zone"],
+  [Object.assign(new Date(0), { zone: "CET" }), "zone"],
+  [Object.defineProperty(new (class extends Array {})(), "total", { value: 3 }), "total"],
 ])("rejects %s with the property %s", (value, name) => {
   expect(() => copyValue({ value })).toThrow(`with the property ${name} (copy what you need`);
+});
+
+test.each(["Uint8Array", "Float32Array", "DataView"])(
+  "rejects a subclass of %s with a property",
+  (base) => {
+    const source = `new (class extends ${base} { mime = "a" })(new ArrayBuffer(16), 4, 2)`;
+    const value = runInNewContext(source);
+    expect(() => copyValue([value])).toThrow("with properties of its own");
+    delete value.mime;
+    expect(copyValue(value).byteLength).toBe(value.byteLength);
+  },
+);
+
+test("copies a class whose only private field is static", () => {
+  const body = "x = 1; static #made = 0; static made() { return Id.#made }";
+  expect(copyValue(instanceOf(body))).toEqual({ x: 1 });
+});
+
+test.each([
+  ["PaymentError", "Error: declined\n    at pay"],
+  ["two\nlines \ud800", ""],
+  ["", undefined],
+])("keeps the error name %j, in a form that earlier releases read", (name, stack) => {
+  const error = Object.assign(new Error("declined", { cause: 1 }), { name, stack });
+  const copy = copyValue(copyValue(error));
+  expect([copy.name, copy.message, copy.stack, copy.cause]).toEqual([name, "declined", stack, 1]);
+  const bytes = encodeValue(error);
+  const old = withLegacyRules(() => decodeMessage(bytes)) as Error;
+  expect([old.name, old.message, old.cause]).toEqual(["Error", "declined", 1]);
+  expect(old.stack).toContain(stack ?? "");
+  expect(copyValue(old).name).toBe("Error");
+  expect(comparableText(copy)).toBe(comparableText(old));
+});
+
+test("does not repeat the word value in a path", () => {
+  expect(() => copyValue({ value: { f: Symbol() } })).toThrow(": the value.f is a symbol");
+  expect(checkStorable({ value: Symbol() })).toBe("the value is a symbol");
+  expect(checkStorable({ values: Symbol() })).toBe("the value.values is a symbol");
 });
 
 test.each([new Date(5), /a/, Object.assign(new Error("e"), { code: 1 }), Object("a"), new Map()])(
