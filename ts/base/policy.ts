@@ -63,7 +63,8 @@ export const AUTOMATIC_POLICY: SplitMergePolicyFields = Object.freeze({
   maxShards: 1_024,
   minShards: 1,
   loadPerQueryToMissingKey: 0,
-  mergeThresholdRatio: 0,
+  // Unused, but a copy that sets a threshold inherits it.
+  mergeThresholdRatio: 0.5,
 });
 
 /** The feature level from which the directory stores `kind`. */
@@ -151,7 +152,9 @@ export class SplitMergePolicy implements SplitMergePolicyFields {
       problem = "the policy's fields cannot be read";
     }
     this.kind = isAutomatic(given) ? "automatic" : undefined;
-    if (this.kind !== undefined) given.maxKeysPerShard = undefined;
+    // In the form of 0.4.0, these two are only the marker.
+    if (this.kind !== undefined && given.maxKeysPerShard != null)
+      given.maxKeysPerShard = given.mergeThresholdRatio = undefined;
     // Invalid values are kept so that they can be reported.
     this.maxShards = given.maxShards as number;
     this.minShards = valueOr(given.minShards, 1);

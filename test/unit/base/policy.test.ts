@@ -128,6 +128,12 @@ describe("the automatic policy", () => {
     },
   );
 
+  test("gives a copy with a threshold the default merge ratio, unless 0.4.0 stored it", () => {
+    const ratioOf = (original: SplitMergePolicyInput) =>
+      new SplitMergePolicy({ ...original, maxKeysPerShard: 50 }).mergeThresholdRatio;
+    expect([automatic, new SplitMergePolicy(IN_0_4), IN_0_4].map(ratioOf)).toEqual([0.5, 0.5, 0]);
+  });
+
   test("is read and written as 0.4.0 stores it", () => {
     expect(new SplitMergePolicy(IN_0_4)).toEqual(automatic);
     expect(Object.entries(withoutKind(automatic.fields()))).toEqual(Object.entries(IN_0_4));
