@@ -40,3 +40,18 @@ it.each([true, false])("every later call fails (localReads: %s)", async (localRe
   const outcomes = await Promise.all(calls.map((call) => call.then(String, ({ code }) => code)));
   expect(outcomes).toEqual(calls.map(() => "NO_SUCH_KEYSPACE"));
 });
+
+it("open watches end with NO_SUCH_KEYSPACE, on members and clients", async () => {
+  await using cluster = await createTestCluster({ start: ({ kv }) => openStore({ kv }) });
+  await cluster.settled();
+  const callers = [...cluster.nodes, await newClient(cluster.nodes.map(({ address }) => address))];
+  const stores = await Promise.all(callers.map(({ kv }) => openStore({ kv })));
+  await stores[0]!.set("key", "value");
+  const watches = stores.map((store) => store.watch({ present: true })[Symbol.asyncIterator]());
+  await Promise.all(watches.map((watch) => watch.next()));
+  const ends = watches.map((watch) => watch.next().then(String, ({ code }) => code));
+  await stores[0]!.get("key");
+
+  await cluster.nodes[0]!.kv.deregisterKeyspace("store");
+  expect(await Promise.all(ends)).toEqual(ends.map(() => "NO_SUCH_KEYSPACE"));
+});

@@ -55,6 +55,8 @@ export interface FeedPorts {
   hashOf(key: Uint8Array): number;
   /** Returns a promise if the keyspace may be too new for this process to know. */
   lookUp?(): Promise<unknown> | undefined;
+  /** Asks the cluster whether the keyspace still exists. @throws `NO_SUCH_KEYSPACE` */
+  checkExists?(): Promise<unknown>;
   /** Makes this process's later writes wait, on the shards of these hashes or else on all. */
   holdWrites?(hashes: ReadonlySet<number> | null): readonly HeldRange[];
   /** Reports that the known groups may be out of date. */
@@ -203,7 +205,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
    * Reads the watch. Leaving the loop ends it.
    *
    * @returns An iterator over the changes.
-   * @throws `HISTORY_GONE`, `ABORTED` or `NO_LEADER` during iteration.
+   * @throws `HISTORY_GONE`, `NO_SUCH_KEYSPACE`, `ABORTED` or `NO_LEADER` during iteration.
    */
   [Symbol.asyncIterator](): AsyncGenerator<Change<K, Value>, void> {
     let isLeft = false;
@@ -253,6 +255,11 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
           if (this.arrived.length > 0 || this.failure !== undefined) resolve();
         });
       }
+    } catch (error) {
+      // A keyspace's removal deletes its history too.
+      if (error instanceof RaftKVError && error.code === "HISTORY_GONE")
+        await this.ports.checkExists?.();
+      throw error;
     } finally {
       this.unsubscribe();
       if (signal !== undefined) forgetAborted(signal, abort);

@@ -52,6 +52,17 @@ export function keyspaceLookup({ core, keyspaces }: Gateway, name: string): Look
   };
 }
 
+/** Finds out whether a keyspace that this process knows has been removed. */
+export function removalLookup({ core, keyspaces }: Gateway, name: string): Lookup {
+  const isBehind = async () => {
+    if (!isClientNode(core.nodeId))
+      return refreshIf(core, (await queryDirectory(core, { type: "keyspace", name })) === null);
+    await core.feed?.source.syncDirectory(OWN_CALL);
+    return false;
+  };
+  return { id: `removal ${name}`, isKnown: () => !keyspaces.isRegistered(name), isBehind };
+}
+
 /** Finds a keyspace and its first shard, for calls that cannot wait for routes later. */
 export function routesLookup(gateway: Gateway, name: string): Lookup {
   const { core, keyspaces } = gateway;

@@ -28,6 +28,7 @@ import {
 } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import type { Gateway, LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import { BRIEF_LOOKUP, removalLookup } from "../keyspaces/name-lookups.ts";
 
 /** Poll interval for a remote leader that has promised no change notification. */
 const FEED_REMOTE_POLL_MS = 20;
@@ -136,6 +137,10 @@ class NodeFeeds {
       tails: this.tails,
       number: () => this.entry(keyspace).number,
       cluster: () => this.core.fleet.clusterId,
+      checkExists: () => {
+        const lookup = removalLookup({ core: this.core, keyspaces: this.keyspaces }, keyspace);
+        return this.core.lookups.after(lookup, BRIEF_LOOKUP, () => this.entry(keyspace));
+      },
       missed: () => this.core.reads.missed(),
       groups: (hash) => this.groups(keyspace, hash),
       head: (group) => this.head(group),
