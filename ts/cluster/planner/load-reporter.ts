@@ -23,6 +23,13 @@ export interface ShardContents {
   readonly bytes: number;
   /** The bytes of one key, if that has most of a large shard's. 0.4.0 omits this. */
   readonly keyBytes?: number;
+  /** Its idempotency keys. 0.4.0 omits this. */
+  readonly ids?: {
+    readonly bytes: number;
+    readonly capacity: number;
+    /** The share of the capacity that they are charged. From 1, new ones are refused. */
+    readonly used: number;
+  };
 }
 
 /** A shard as its leader measured it. Times are fractions of what a thread can use. Wire format. */

@@ -15,6 +15,7 @@ import {
   type Shard,
 } from "./cluster-load.ts";
 import type { HasRelapsed, IsHeld } from "./holds.ts";
+import { idsFitTogether } from "./id-capacity.ts";
 import { shardBytesMax } from "./split-thresholds.ts";
 
 /** The CPU time of two neighbours below which they merge. */
@@ -58,7 +59,7 @@ export function merges(
     if (into.keyspace !== shard.keyspace || into.end !== shard.start) continue;
     const [bytes, cpu] = [into.bytes + shard.bytes, into.cpu + shard.cpu];
     const isSmall = bytes < shardBytesMax(Math.min(into.memory, shard.memory)) / 2;
-    if (!isSmall || !canMerge(into) || !canMerge(shard)) continue;
+    if (!isSmall || !idsFitTogether(into, shard) || !canMerge(into) || !canMerge(shard)) continue;
     const leader = into.leader === shard.leader ? members.get(shard.leader) : undefined;
     const needsNoRelief =
       leader !== undefined &&

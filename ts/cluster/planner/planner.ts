@@ -19,6 +19,7 @@ import {
 } from "./cluster-load.ts";
 import { gathering } from "./gather-leaders.ts";
 import { HOLD_INTERVALS, Holds } from "./holds.ts";
+import { idSplits } from "./id-capacity.ts";
 import type { MemberLoad } from "./load-reporter.ts";
 import { merges, thresholdMerges } from "./merge-thresholds.ts";
 import { migrations } from "./migrations.ts";
@@ -222,7 +223,7 @@ export class Planner {
     }
     const hasRelapsed = ({ entry: { name } }: Shard) =>
       moveHolds.hasRelapsed(name) || splitHolds.hasRelapsed(name);
-    const large = this.admit(sizeSplits(load));
+    const large = this.admit([...idSplits(load), ...sizeSplits(load)]);
     if (large.length > 0) return large;
     const relieving = this.admit(relief(load, wasMoved));
     for (const { kind, shard } of relieving) {

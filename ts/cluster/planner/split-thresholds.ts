@@ -15,7 +15,7 @@ import { type ClusterLoad, mebibytes, type Shard } from "./cluster-load.ts";
 /** The CPU time from which a shard is worth splitting. */
 const SPLIT_CPU = 0.25;
 /** Ends the splitting of a shard whose few hot keys have nearly the same hash. */
-const SPLIT_WIDTH_MIN: number = HASH_SPACE / 256;
+export const SPLIT_WIDTH_MIN: number = HASH_SPACE / 256;
 /** The automatic policy splits a shard with more bytes. */
 const SHARD_BYTES_MAX: number = 256 * 2 ** 20;
 /** Its limit for members with little memory. Each shard has a fixed cost in memory too. */

@@ -7,6 +7,7 @@ import type { LedShard, LoadReporterPorts } from "../../cluster/planner/load-rep
 import { machineId, SpareCores } from "../../cluster/planner/spare-cores.ts";
 import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { chargedIdBytes, idCapacity } from "../../shard/leader/write/shard-ids.ts";
 
 /** The measurements of this node's threads, shards and machine. */
 export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReporterPorts {
@@ -34,7 +35,8 @@ export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReport
   };
 }
 
-function takeShards({ host, engine }: NodeContext): LedShard[] {
+function takeShards({ host, engine, settings }: NodeContext): LedShard[] {
+  const capacity = idCapacity(settings.memory);
   const led: LedShard[] = [];
   for (const { machine, leading, group } of host.all()) {
     if (!(machine instanceof NativeShard)) continue;
@@ -45,7 +47,9 @@ function takeShards({ host, engine }: NodeContext): LedShard[] {
     if (info?.status !== "serving") continue;
     const { start, end, keys, bytes } = info;
     const keyBytes = bytes > shardBytesMax(0) ? engine.dominantKeyBytes(group) : 0;
-    led.push({ keyspace: machine.keyspace, group, start, end, keys, bytes, keyBytes, ...work });
+    const ids = { bytes: info.idBytes, capacity, used: chargedIdBytes(info) / capacity };
+    const { keyspace } = machine;
+    led.push({ keyspace, group, start, end, keys, bytes, keyBytes, ids, ...work });
   }
   return led;
 }

@@ -41,7 +41,7 @@ import type { GroupOptions, RaftOptions } from "../../config/options/raft-option
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
-import { plannerPorts } from "../wiring/planner-ports.ts";
+import { crowdedExplicitShards, plannerPorts } from "../wiring/planner-ports.ts";
 import { NodeReporterPorts } from "../wiring/reporter-ports.ts";
 import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
 import { builtInIdOf } from "./built-in-modules.ts";
@@ -116,7 +116,10 @@ export class KeyspaceService extends KeyspaceAccess {
     };
     keyspaces.onDirectoryLeader = (leading) => service.lead(leading);
     keyspaces.onShardApplied = (shard, name) => service.thresholdChecks.add(shard, name);
-    core.reports.busyShards = () => service.planner?.busyShards() ?? [];
+    core.reports.busyShards = () => [
+      ...(service.planner?.busyShards() ?? []),
+      ...crowdedExplicitShards(core, service.ports.directory()),
+    ];
     service.lead(replica.leading);
     service.reporter.start();
     await service.hosted.bindAll();

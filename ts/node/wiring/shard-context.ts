@@ -9,7 +9,7 @@ import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { ProposalPacer } from "../../shard/leader/write/pacer.ts";
-import { SHARD_ID_BYTES_MAX } from "../../shard/leader/write/shard-ids.ts";
+import { idCapacity } from "../../shard/leader/write/shard-ids.ts";
 import { DecodeLimiter } from "../../shard/read-cache/key-lookup.ts";
 import type { Core } from "../core/core.ts";
 
@@ -54,7 +54,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
 
 /** The bytes of idempotency keys at which a shard that this node leads refuses new ones. */
 export function idCapacityOf({ settings }: Core): number {
-  return Math.min(SHARD_ID_BYTES_MAX, settings.memory);
+  return idCapacity(settings.memory);
 }
 
 /** Memoizes a factory per node. */

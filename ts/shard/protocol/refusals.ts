@@ -32,7 +32,7 @@ const IDS_FULL_PREFIX = "the shard has no room for another id";
 /** The refusal for a new idempotency key. A caller of 0.4.0 reports it as a failed command. */
 export function idsFull(bytesMax: number): Refusal {
   const message =
-    `${IDS_FULL_PREFIX}, because it keeps each for ten minutes in at most ` +
+    `${IDS_FULL_PREFIX}, because it keeps each for ten minutes and has used its capacity of ` +
     `${Math.round(bytesMax / 2 ** 20)} MiB. Retry later with the same id. For a higher rate, ` +
     "return smaller results or spread the keys over more shards";
   return new Refusal("COMMAND_FAILED", message);

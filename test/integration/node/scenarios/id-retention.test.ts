@@ -6,6 +6,7 @@ import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/i
 import { coreOf } from "../support/internals.ts";
 import { metricOf } from "../support/metrics.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
+import { waitForShards } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 4, minShards: 1 };
 const KEYS = 50;
@@ -60,6 +61,9 @@ it("a full shard refuses new ids and answers repeats, also after a restart", asy
   expect(taken * LARGE).toBeGreaterThan(15 * 2 ** 20);
   expect(taken * LARGE).toBeLessThan(18 * 2 ** 20);
   expect(await gauge(first, "idempotency_capacity_used_max")).toBeGreaterThan(0.99);
+  expect((await first.fleet.admin.status()).busyShards).toMatchObject([
+    { shard: "counters_0", reason: expect.stringMatching(/refuses new ones, .* raise minShards/) },
+  ]);
   await first.close();
 
   const counters = await countersOf(await openNode(options));
@@ -72,6 +76,17 @@ it("a full shard refuses new ids and answers repeats, also after a restart", asy
   });
   expect(await sendAll(counters, 0, taken)).toEqual(firstResults(taken));
   expect(Number(await counters.command("key-0", 1))).toBe((count as number) + 1);
+});
+
+it("the automatic policy splits a shard that fills up with ids", async () => {
+  const node = await openNode(SMALL_MEMORY);
+  const counters = await node.kv.openKeyspace("counters", counter);
+  const count = 1_800;
+  for (let from = 0; from < count; from += KEYS) await sendAll(counters, from, from + KEYS);
+  await waitForShards(node, "counters", 2);
+  const { decisions } = await node.fleet.admin.status();
+  expect(decisions[0]?.text).toMatch(/^split counters_0: its idempotency keys use \d+ %/);
+  expect(await sendAll(counters, 0, count)).toEqual(firstResults(count));
 });
 
 it("a split of a full shard makes room, and a merge of two full ones loses no id", async () => {

@@ -17,6 +17,9 @@ export interface Demand {
   bytes?: number;
   /** Further bytes, in one key. */
   largeKey?: number;
+  /** Bytes of idempotency keys, and further ones of one key. A shard takes up to 256 MiB. */
+  ids?: number;
+  hotKeyIds?: number;
   /** Time in the module, at 1 ms per call. */
   module?: number;
   /** Time around the module on the event loop or the engine thread, at 0.05 ms per call. */
@@ -197,7 +200,11 @@ export class Cluster {
       ];
       const calls = moduleMs + (overhead + engine) / 0.05;
       const keyBytes = start === 0 ? (demand.largeKey ?? 0) : 0;
+      const capacity = 256 * MIB;
+      const hotKeyIds = start === 0 ? (demand.hotKeyIds ?? 0) : 0;
+      const idBytes = Math.min(share(demand.ids) + hotKeyIds, capacity);
       return {
+        ids: { bytes: idBytes, capacity, used: idBytes / capacity },
         ...{ keyspace, group, start, end, keys: end - start },
         ...{ bytes: share(demand.bytes) + keyBytes, keyBytes },
         ...{ calls, localCalls: demand.isLocal ? calls : 0, moduleMs, overhead, engine },

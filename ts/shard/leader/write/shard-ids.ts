@@ -17,7 +17,7 @@ import { idsFull } from "../../protocol/refusals.ts";
 export const ID_SEGMENTS_LEVEL = 4;
 
 /** Memory for the ids that a shard has stored itself, unless the node's whole budget is less. */
-export const SHARD_ID_BYTES_MAX: number = 256 * 1024 * 1024;
+const SHARD_ID_BYTES_MAX: number = 256 * 1024 * 1024;
 /** Bytes of new ids after which the shard's usage is read again. */
 const USAGE_CHECK_BYTES = 256 * 1024;
 
@@ -57,6 +57,11 @@ export interface ShardIdsContext {
   resumeKey(key: CachedKey): void;
   /** Adds a section to the next entry. */
   send(write: (writer: EntryWriter) => void): void;
+}
+
+/** A shard's capacity under a leader with this option `memory`. */
+export function idCapacity(memory: number): number {
+  return Math.min(SHARD_ID_BYTES_MAX, memory);
 }
 
 /**
