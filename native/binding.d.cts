@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (fa61ff5e371b5557) by `npm run build`. Private.
+// Generated from crates/addon/src (450bf780717e3497) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -294,6 +294,11 @@ export declare class NativeEngine {
    * "entry failed" event with this `number` reports the result.
    */
   propose(group: number, number: number, entry: Uint8Array, byteLength: number): void
+  /**
+   * Sets whether the engine takes a shard's puts. Returns the index of the last "puts applied"
+   * event, or infinity while puts are unfinished. Those precede the next proposed entry.
+   */
+  allowPuts(group: number, isAllowed: boolean): number
   /** Returns a key's committed record on this node, or null. May block on the disk. */
   findRecord(group: number, key: Uint8Array): Buffer | null
   /** Reads the records of several length-prefixed keys. Large results may omit the last ones. */

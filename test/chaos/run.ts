@@ -22,7 +22,7 @@ import {
   withTimeout,
 } from "./nemesis.ts";
 import { checkProgress } from "./progress.ts";
-import { ChaosNode } from "./support/chaos-node.ts";
+import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
 import { checkQueueHistory, queueFile, readQueueHistory } from "./support/queue-histories.ts";
 import { Rollout } from "./support/rollout.ts";
@@ -126,6 +126,8 @@ class Run implements ChaosCluster {
   private haveReplicasMoved = false;
   private readonly outages: Outage[] = [];
   /** The latest counts of follower reads by outcome, for each process and keyspace. */
+  /** Whether a leader's engine has answered any node's write. */
+  private hasPuts = false;
   private readonly followerReads = new Map<string, Record<string, number>>();
 
   constructor(settings: Settings, testbed: Testbed) {
@@ -304,6 +306,7 @@ class Run implements ChaosCluster {
   private async countFollowerReads(): Promise<void> {
     for (const node of this.serving()) {
       const metrics = await node.call<string>("fleet.metrics");
+      this.hasPuts ||= metricOf(metrics, "engine_writes_total") > 0;
       for (const keyspace of KEYS.keyspaces) {
         const byEngine = metricOf(metrics, `engine_reads_total\\{keyspace="${keyspace}"\\}`);
         const counts = { ...followerReadsOf(metrics, keyspace), byEngine };
@@ -443,7 +446,8 @@ class Run implements ChaosCluster {
     this.settings.say(
       `${keys} keys checked in ${seconds} s: ${faults.length === 0 ? "passed" : "FAILED"}`,
     );
-    return faults;
+    const expectsPuts = this.settings.localReads === true && EARLIER === undefined;
+    return expectsPuts && !this.hasPuts ? [...faults, "no write of the store was a put"] : faults;
   }
 
   private shuffled<T>(all: readonly T[]): T[] {

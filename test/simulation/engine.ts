@@ -409,6 +409,11 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
   /** This engine grants no read leases. `crates/simulation` covers them. */
   allowReadLeases(): void {}
 
+  /** This engine passes all puts to the host. */
+  allowPuts(): number {
+    return 0;
+  }
+
   requestReadLease(): void {}
 
   requestClientLease(): null {

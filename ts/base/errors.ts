@@ -95,6 +95,9 @@ export type ErrorCode = keyof typeof ACTIONS;
 /** Every error code, sorted. */
 export const ERROR_CODES = Object.freeze(Object.keys(ACTIONS)) as readonly ErrorCode[];
 
+/** What became of one write of `setMany` or `deleteMany`. */
+export type WriteOutcome = "applied" | Outcome;
+
 /** A key on which `commandOnAllKeys` failed. */
 export interface KeyFailure {
   /** The key, which is unchanged. */
@@ -156,6 +159,8 @@ export class RaftKVError extends Error {
   declare readonly failed?: number;
   /** With `changed`: the first ten of those keys. */
   declare readonly failures?: readonly KeyFailure[];
+  /** For `setMany` and `deleteMany`, once they have begun to write: the outcome for each key. */
+  declare readonly outcomes?: readonly WriteOutcome[];
 
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause });

@@ -16,6 +16,7 @@ export {
   type KeyFailure,
   type Outcome,
   RaftKVError,
+  type WriteOutcome,
 } from "../base/errors.ts";
 export {
   SplitMergePolicy,

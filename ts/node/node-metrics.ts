@@ -164,6 +164,11 @@ function calls(out: Exposition, { client }: Core, keyspaces: LocalKeyspaces): vo
     "Commands sent by this node, including internal ones.",
     client.sent,
   );
+  out.counter(
+    "engine_writes_total",
+    "Commands of this node that the leader applied without its event loop.",
+    client.appliedAsPuts,
+  );
   out.gauge("requests_in_flight", "Commands awaiting a result.", client.inFlight);
   out.counter(
     "command_retries_total",

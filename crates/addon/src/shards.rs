@@ -60,6 +60,17 @@ impl NativeEngine {
         })
     }
 
+    /// Sets whether the engine takes a shard's puts. Returns the index of the last "puts applied"
+    /// event, or infinity while puts are unfinished. Those precede the next proposed entry.
+    #[napi(catch_unwind)]
+    pub fn allow_puts(&self, group: f64, is_allowed: bool) -> Result<f64> {
+        let group = id("group", group)?;
+        self.delivery.with_engine(|engine| {
+            let reported = engine.allow_puts(group, is_allowed);
+            Ok(reported.map_or(f64::INFINITY, |index| index as f64))
+        })
+    }
+
     /// Returns a key's committed record on this node, or null. May block on the disk.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn find_record(&self, group: f64, key: &[u8]) -> Result<Option<Buffer>> {

@@ -106,6 +106,10 @@ pub enum Fact {
         last: Option<Op>,
         path: ReadPath,
     },
+    /// A write to a register was acknowledged.
+    RegisterWritten { group: u32, key: u32, op: Op },
+    /// The leader read this write from a register, or 0.
+    RegisterRead { group: u32, key: u32, op: Op },
     /// A native shard's leader showed its time.
     ShardTime { group: u32, term: u64, time_ms: f64 },
     /// A follower read under a lease with this horizon.

@@ -14,7 +14,7 @@ use crate::facts::Fact;
 use crate::machine::{Machine, commands_of, number, read_u32};
 use crate::native::leader;
 use crate::native::leader_state::Leader;
-use crate::native::{callers, is_native};
+use crate::native::{callers, is_native, puts};
 use crate::process::Process;
 use crate::trace::hash_of;
 
@@ -114,6 +114,11 @@ fn handle_event(process: &Arc<Process>, event: &[u8]) {
             leader::handle_event(process, group, event);
             processed(process, group, number(event, 20));
         }
+        28 => {
+            puts::invalidate(process, group, event);
+            processed(process, group, number(event, 12));
+        }
+        29 => puts::take_answers(process, &event[16..16 + read_u32(event, 12) as usize]),
         _ => {}
     }
 }

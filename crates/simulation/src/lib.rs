@@ -31,5 +31,5 @@ mod simulation;
 mod trace;
 
 pub use plan::{Plan, Trap};
-pub use raft_kv_engine::ReadLeaseGuard;
+pub use raft_kv_engine::{PutGuard, ReadLeaseGuard};
 pub use simulation::{Outcome, Report, simulate};

@@ -8,7 +8,7 @@ use rand::Rng;
 use crate::calls::Answer;
 use crate::clients;
 use crate::clock::{MILLISECOND, SECOND, Time};
-use crate::native::{client_reads, descriptor, is_native, local_reads};
+use crate::native::{client_reads, descriptor, is_native, local_reads, puts, registers};
 use crate::network::{LATENCY_MIN, NetworkProfile, NodeIndex};
 use crate::simulation::Simulation;
 
@@ -214,6 +214,33 @@ impl Simulation {
             let read = self.next_op();
             self.within(node_index, move |process| {
                 clients::read_leased(process, read, group, key);
+            });
+        }
+        if self.conditions.has_puts {
+            self.generate_puts(expected);
+        }
+    }
+
+    /// Writes the registers of the first shard, and has every node try to read those of one writer.
+    fn generate_puts(&mut self, expected: f64) {
+        const GROUP: u32 = 2;
+        if self.random.random_bool(expected.min(1.0)) {
+            let node_index = self.random.random_range(0..self.nodes.len());
+            let (op, at) = (
+                self.next_op(),
+                self.random.random_range(0..registers::REGISTERS),
+            );
+            self.within(node_index, move |process| {
+                puts::write(process, op, GROUP, at)
+            });
+        }
+        let writer = self.random.random_range(0..self.nodes.len());
+        let boot = self.nodes[writer].boots;
+        for node_index in 0..self.nodes.len() {
+            self.within(node_index, move |process| {
+                for at in 0..registers::REGISTERS {
+                    puts::read(process, GROUP, registers::register(writer, boot, at));
+                }
             });
         }
     }

@@ -1,7 +1,7 @@
 //! The configuration of a run. Cluster size, timing and fault mix all vary with the seed, so
 //! different runs stress different parts of the engine.
 
-use raft_kv_engine::{InjectedBugs, ReadLeaseGuard as Lease};
+use raft_kv_engine::{InjectedBugs, PutGuard, ReadLeaseGuard as Lease};
 use raft_kv_state::Guard;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -39,11 +39,13 @@ pub enum Trap {
     Lacks(Lease),
     /// The same, where only clients hold leases.
     ClientLacks(Lease),
+    /// Puts work without one of their guards.
+    PutsLack(PutGuard),
 }
 
 impl Trap {
     /// Every trap, with its command-line name.
-    pub const ALL: [(&'static str, Trap); 45] = [
+    pub const ALL: [(&'static str, Trap); 50] = [
         ("forgets-vote-lease", Trap::ForgetsVoteLease),
         ("keeps-lease-at-transfer", Trap::KeepsLeaseAtTransfer),
         ("removes-leader", Trap::RemovesLeader),
@@ -125,6 +127,14 @@ impl Trap {
             Trap::ClientLacks(Lease::LateRefusal),
         ),
         ("client-no-horizon", Trap::ClientLacks(Lease::Horizon)),
+        ("puts-no-predecessor", Trap::PutsLack(PutGuard::Predecessor)),
+        ("puts-pass-host", Trap::PutsLack(PutGuard::BehindHost)),
+        ("puts-pass-round", Trap::PutsLack(PutGuard::BehindRound)),
+        ("puts-ignore-failure", Trap::PutsLack(PutGuard::FailedRound)),
+        (
+            "puts-no-announcement",
+            Trap::PutsLack(PutGuard::Announcement),
+        ),
     ];
 
     /// The engine flags that enable this trap.
@@ -139,6 +149,7 @@ impl Trap {
             Trap::AcknowledgesEarly => traps.acknowledges_early = true,
             Trap::TrustsForgetful => traps.votes_while_in_doubt = true,
             Trap::Lacks(guard) | Trap::ClientLacks(guard) => traps.missing_guard = Some(guard),
+            Trap::PutsLack(guard) => traps.missing_put_guard = Some(guard),
             // These are implemented in the host or in the state crate.
             Trap::OpensLate | Trap::ForgetsResults | Trap::IgnoresVersions | Trap::ExpiresEarly => {
             }
@@ -178,6 +189,11 @@ impl Trap {
             Trap::TrustsForgetful => {
                 weights.restart_volatile = 1;
                 conditions.volatile = true;
+            }
+            Trap::PutsLack(_) => {
+                (weights.isolate, weights.pause, weights.cut_link) = (2, 1, 1);
+                (weights.transfer, weights.heal_network) = (2, 3);
+                (conditions.has_puts, conditions.groups) = (true, 2);
             }
             Trap::Lacks(guard) => conditions.aim_at(guard),
             Trap::ClientLacks(guard) => {
@@ -289,6 +305,8 @@ pub(crate) struct Conditions {
     /// Whether leaders sometimes forget their proposals in flight, as after an unexpected error.
     /// The next commands then run on outdated values.
     pub abandons_proposals: bool,
+    /// Whether clients also write registers, mostly with puts.
+    pub has_puts: bool,
 }
 
 /// The maximum drift of one clock, in parts per million. Leases allow two clocks to differ by 2%.
@@ -375,6 +393,7 @@ impl Conditions {
     pub(crate) fn injected_bugs(&self, missing: Option<Trap>) -> InjectedBugs {
         let mut bugs = missing.map(Trap::traps).unwrap_or_default();
         bugs.grants_to_laggards = self.grants_to_laggards;
+        bugs.loses_rounds = self.has_puts;
         bugs.skips_pre_vote |= self.skips_pre_vote;
         bugs
     }
@@ -439,12 +458,11 @@ impl Conditions {
             grants_to_laggards: plan.seed % 5 < 2 && has_read_leases,
             skips_pre_vote: false,
             abandons_proposals: false,
+            has_puts: plan.trap.is_none() && [1, 4].contains(&(plan.seed % 7)),
         };
         if plan.pairs {
-            conditions.weights = Weights {
-                fail_minority: 1,
-                ..Weights::default()
-            };
+            conditions.weights = Weights::default();
+            conditions.weights.fail_minority = 1;
         } else if plan.volatile
             || plan.trap.is_none() && hash_of((plan.seed, "passes")).is_multiple_of(8)
         {

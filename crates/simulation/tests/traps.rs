@@ -1,6 +1,6 @@
 //! Tests the simulation itself: it must detect each deliberately injected bug.
 
-use raft_kv_simulation::{Outcome, Plan, ReadLeaseGuard, Trap, simulate};
+use raft_kv_simulation::{Outcome, Plan, PutGuard, ReadLeaseGuard, Trap, simulate};
 
 /// The number of seeds to try per trap.
 const SEEDS: u64 = 60;
@@ -99,6 +99,36 @@ fn detects_vote_after_losing_acknowledged_entries() {
         STEPS,
         &["leader completeness", "acknowledged"],
     );
+}
+
+/// Like `assert_detected`, for a guard of puts.
+fn assert_puts_need(first: u64, guard: PutGuard) {
+    assert_detected_from(first, Trap::PutsLack(guard), STEPS, &["registers"]);
+}
+
+#[test]
+fn detects_puts_taken_without_their_predecessor() {
+    assert_puts_need(1, PutGuard::Predecessor);
+}
+
+#[test]
+fn detects_puts_overtaking_a_command_in_the_host() {
+    assert_puts_need(1, PutGuard::BehindHost);
+}
+
+#[test]
+fn detects_puts_overtaking_an_unfinished_round() {
+    assert_puts_need(1, PutGuard::BehindRound);
+}
+
+#[test]
+fn detects_puts_continuing_after_a_failed_round() {
+    assert_puts_need(1, PutGuard::FailedRound);
+}
+
+#[test]
+fn detects_puts_answered_before_the_leader_drops_its_cache() {
+    assert_puts_need(1, PutGuard::Announcement);
 }
 
 /// Like `assert_detected`, with the scenario that `lease_faults.rs` has for the guard.

@@ -19,6 +19,9 @@ impl Amount {
     /// The amount 0.
     pub const ZERO: Self = Self(0.0);
 
+    /// The size and the load of a put.
+    pub(crate) const ONE: Self = Self(1.0);
+
     /// Returns `None` if `value` is negative, infinite or NaN.
     #[must_use]
     #[inline]

@@ -65,7 +65,7 @@ pub use encoding::Malformed;
 pub use entry::{
     Action, CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, Decision,
     ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, HandedOffSegment, Mutation, NewIds,
-    Origin, Outcome, RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step,
+    Origin, Outcome, Put, RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step,
     TransactionStep, Transfer, Writes, put_chunk,
 };
 pub use freeing::{Garbage, discard_garbage_with, free_here};

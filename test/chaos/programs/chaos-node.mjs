@@ -50,7 +50,9 @@ const module = {
 /** The command that performs an action in a keyspace. */
 function commandOf(keyspace, action) {
   if (keyspace !== storeName) return action;
-  const { name, value, ttl } = action;
+  const { name, value, expected, ttl } = action;
+  if (name === "compareAndSet")
+    return { type: "compareAndSet", expected: expected ?? undefined, value };
   if (name === "add") return { type: "increment", amount: 1 };
   return value === null ? { type: "delete" } : { type: "set", value, ttl };
 }
@@ -96,6 +98,12 @@ async function perform(keyspace, key, action, callOptions, read = query) {
     const result = isQuery
       ? ((await read(keyspace, key, callOptions)) ?? initial(key))
       : await node.kv.command(keyspace, key, commandOf(keyspace, action), callOptions);
+    if (keyspace === storeName && action.name === "compareAndSet") {
+      // The checker needs the value that was found, which the store reveals only by a match.
+      if (result) write("ok", id, now(), action.expected);
+      else write("failed", id, now(), "NO_MATCH");
+      return result ? action.value : null;
+    }
     write("ok", id, now(), result);
     return result;
   } catch (error) {
@@ -201,8 +209,6 @@ class Work {
       const isCounter = at >= registers;
       const key = isCounter ? `counter-${at - registers}` : `register-${at}`;
       const action = isCounter ? this.count() : this.change(seen.get(key) ?? null);
-      // The store's compareAndSet does not return the value that the checker needs.
-      if (keyspace === storeName && action.name === "compareAndSet") continue;
       if (key === "register-0" && action.name === "set" && this.settings.ttl !== undefined)
         action.ttl = Math.ceil(Math.random() * this.settings.ttl);
       const isStale = action.name === "get" && Math.random() < 0.3;

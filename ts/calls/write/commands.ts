@@ -16,6 +16,7 @@ import { CachedKey, NOT_FOUND_YET } from "../../shard/cache/cached-key.ts";
 import { Call, type Callers, type EvictedKey } from "../../shard/commands/calls.ts";
 import { IdempotencyKey } from "../../shard/commands/idempotency.ts";
 import type { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { Put } from "../../shard/module/module.ts";
 import {
   asError,
   type CallSettings,
@@ -39,6 +40,7 @@ import {
   slowRequest,
 } from "./in-flight.ts";
 import { Lanes } from "./lanes.ts";
+import { readPutAnswers } from "./puts.ts";
 import { type CommandBuffer, laneName, Outbox, Requests, type Resolve } from "./requests.ts";
 import { BurstProgress, RetryBatcher, RetryPolicy } from "./retries.ts";
 import { StampClock } from "./stamps.ts";
@@ -99,6 +101,8 @@ export class CommandSender {
   private readonly outbox = new Outbox();
   private readonly pending: InFlightRequests;
   readonly stamps: StampClock;
+  /** How many commands got their result from a leader's engine. */
+  appliedAsPuts = 0;
   private encoding = false;
   /** The number of requests from `reserve`. */
   private reserved = 0;
@@ -169,6 +173,7 @@ export class CommandSender {
    * @param route A keyspace number, or `groupRoute(group)`.
    * @param key The key, `NO_KEY` to address a whole group, or `FOR_HOSTS` to address its runtimes.
    * @param known The locally cached key, or else the key's hash.
+   * @param put What the command does, if the leader's engine can apply it.
    */
   command(
     route: number,
@@ -176,6 +181,7 @@ export class CommandSender {
     argument: unknown,
     call: CallSettings = DEFAULT_CALL,
     known?: CachedKey | KeyHash,
+    put?: Put,
   ): Promise<unknown> {
     if (this.closed !== undefined) return this.refuse(this.closed);
     if (this.inFlight >= REQUESTS_IN_FLIGHT_MAX)
@@ -193,7 +199,7 @@ export class CommandSender {
     const buffer = this.outbox.current ?? this.openBuffer();
     this.encoding = true;
     try {
-      buffer.add(route, key, argument, call.place?.hash, call.id);
+      buffer.add(route, key, argument, call.place?.hash, call.id, put);
     } catch (error) {
       return this.refuse(error);
     } finally {
@@ -308,6 +314,14 @@ export class CommandSender {
     } catch (error) {
       this.retryPolicy.reject(resolve, unreadableResult(error));
     }
+  }
+
+  /** Delivers the answers of a leader's engine. */
+  putsAnswered(answers: Uint8Array): void {
+    readPutAnswers(answers, (request, result) => {
+      if (!(result instanceof Refusal)) this.appliedAsPuts++;
+      this.settled(request, result);
+    });
   }
 
   /** Handles a rejection by the engine, after submitting all commands called so far. */

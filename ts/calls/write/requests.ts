@@ -1,5 +1,6 @@
 /** Stores this node's unsettled commands: their resolvers and their encoded records. */
 import { writeCommandId } from "../../base/codec/command-id.ts";
+import { largeMapsEncoded } from "../../base/codec/encoder.ts";
 import { type KeyIdentity, keyIdentity, readKey, writeKey } from "../../base/codec/key.ts";
 import { Reader } from "../../base/codec/reader.ts";
 import { writeValue } from "../../base/codec/value.ts";
@@ -8,6 +9,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { ARGUMENT_BYTES_MAX } from "../../base/limits.ts";
 import {
   FLAG_HOST,
+  FLAG_PUT,
   FLAG_RETRY,
   FLAG_STAMP,
   KEY_LENGTH_MASK,
@@ -16,7 +18,9 @@ import {
 } from "../../replica/addon/frames.ts";
 import type { CachedKey } from "../../shard/cache/cached-key.ts";
 import { type Call, readArgument } from "../../shard/commands/calls.ts";
+import type { Put } from "../../shard/module/module.ts";
 import { type CallSettings, DEFAULT_CALL } from "../call.ts";
+import { writePut } from "./puts.ts";
 
 /** Initial size of an outbox chunk. It is small because every queued command ends a chunk. */
 const OUTBOX_CHUNK_BYTES = 256;
@@ -241,10 +245,10 @@ export class CommandBuffer {
 
   /**
    * Appends a record. `hash` positions a command that is addressed to a group; `id` is the
-   * idempotency key.
+   * idempotency key; `put` is what the argument does, if the engine can do that.
    * @throws A `RaftKVError` if the key or argument is invalid. The buffer is then unchanged.
    */
-  add(route: number, key: unknown, argument: unknown, hash = 0, id?: string): void {
+  add(route: number, key: unknown, argument: unknown, hash = 0, id?: string, put?: Put): void {
     const { writer } = this;
     const start = writer.length;
     writer.reserve(RECORD.headerBytes);
@@ -253,10 +257,15 @@ export class CommandBuffer {
       if (key !== NO_KEY && key !== FOR_HOSTS) writeKey(writer, key);
       const argumentStart = writer.length;
       if (id !== undefined) writeCommandId(writer, id);
+      const largeMaps = largeMapsEncoded();
       writeValue(writer, argument);
       const keyBytes = argumentStart - start - RECORD.headerBytes;
       if (writer.length - argumentStart > ARGUMENT_BYTES_MAX) throw tooLarge(writer, argumentStart);
-      this.finish(start, route, hash, key === FOR_HOSTS ? keyBytes | FLAG_HOST : keyBytes);
+      // Only the host records idempotency keys and divides large Maps into chunks.
+      const mayBePut = put !== undefined && id === undefined && largeMapsEncoded() === largeMaps;
+      const isPut = mayBePut && writePut(writer, argumentStart, argument as object, put);
+      const flags = key === FOR_HOSTS ? FLAG_HOST : isPut ? FLAG_PUT : 0;
+      this.finish(start, route, hash, keyBytes | flags);
     } catch (error) {
       writer.length = start;
       throw error;

@@ -43,6 +43,7 @@ import {
 import { checkWait, type WaitOptions } from "../../config/options/wait-options.ts";
 import { checkWatchOptions, type WatchOptions } from "../../config/options/watch-options.ts";
 import { CachedKey } from "../../shard/cache/cached-key.ts";
+import type { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { ClientConnection } from "../client/connection.ts";
 import { checkCall, type DelayCloseOptions } from "../close-delays.ts";
 import type { LookupLimit } from "../core/lookups.ts";
@@ -201,10 +202,14 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       const { number, checks } = local;
       checks?.commands.check(arg);
       const { client } = this.endpoint.gateway().core;
-      const known = local.cachedKey(key) ?? local.useKey(key);
-      const made =
-        known instanceof CachedKey ? client.local.command(number, known, arg, call) : null;
-      return (made ?? client.command(number, key, arg, call, known)) as Promise<Ret>;
+      const put = call.id === undefined ? local.module?.asPut?.(key, arg) : undefined;
+      // A put skips the cache, unless it would cross loopback to reach this process's member.
+      const skipsCache = put !== undefined && local.hosted === local;
+      const known = local.cachedKey(key) ?? (skipsCache ? undefined : local.useKey(key));
+      const isLocal =
+        known instanceof CachedKey && !(skipsCache && (known.shard as NativeShard).takesPuts);
+      const made = isLocal ? client.local.command(number, known, arg, call) : null;
+      return (made ?? client.command(number, key, arg, call, known, put)) as Promise<Ret>;
     } catch (error) {
       return this.endpoint.refuseCommand(error);
     }

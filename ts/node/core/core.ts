@@ -524,6 +524,10 @@ export class Core implements NodeContext, HostListener {
     this.client.settled(request, result);
   }
 
+  putsAnswered(answers: Uint8Array): void {
+    this.client.putsAnswered(answers);
+  }
+
   refused(request: number, _group: number, reason: number, unknown: boolean): void {
     this.client.refused(request, reason, unknown);
   }

@@ -1,5 +1,7 @@
 /** The cache's stored records, commands and module. Field names are part of the data format. */
 import type { CommandContext, Keyspace, ValuePerKey } from "../../node/core-api.ts";
+import type { Put } from "../../shard/module/module.ts";
+import { applyPut, DELETION } from "../../shard/module/put.ts";
 import { unknownRequest } from "../unknown-request.ts";
 
 /** The key of an entry, or of a tag. */
@@ -113,6 +115,7 @@ export const cacheModule: ValuePerKey<
   kind: "a cache",
   builtInVersion: 1,
   readsLocally: true,
+  asPut: (_key, command) => putOf(command),
   command(kept, size, _key, command, context) {
     const store = (next: CacheRecord, { lifetime, size = 1 }: Retention) => {
       context.endsAt = context.now + lifetime;
@@ -120,8 +123,11 @@ export const cacheModule: ValuePerKey<
     };
     const isOwn = "id" in command && kept?.type === "lease" && kept.id === command.id;
     switch (command.type) {
-      case "set":
+      case "set": {
+        const put = putOf(command);
+        if (put !== undefined) return applyPut(put, kept, size, context);
         return store(withUsageTimes(command.entry, command, context), command);
+      }
       case "fill":
         if (kept?.type !== "lease" || kept.id !== command.entry.id) break;
         return store(withUsageTimes(command.entry, command, context), command);
@@ -152,7 +158,7 @@ export const cacheModule: ValuePerKey<
         if (!isEvictable(kept) || (kept.usedAt ?? context.random()) > command.usedBy) break;
         return [true, 1, undefined, 0];
       case "remove":
-        return [kept !== undefined, 1, undefined, 0];
+        return applyPut(DELETION, kept, size, context);
       case "clear":
         return [true, 1, kept?.type === "tag" ? kept : undefined, 1];
       default:
@@ -186,4 +192,12 @@ function withUsageTimes<New extends UsageTimes>(
   if (size === undefined) return kept;
   const keptAt = jitteredNow(context);
   return { ...kept, keptAt, usedAt: keptAt };
+}
+
+/** An entry of a bounded cache has a size and usage times, which a put cannot store. */
+function putOf(command: CacheCommand): Put<CacheRecord> | undefined {
+  if (command?.type === "remove") return DELETION;
+  if (command?.type !== "set" || command.size !== undefined) return undefined;
+  const { entry: value, lifetime: ttl } = command;
+  return Number.isFinite(ttl) ? { value, ifAbsent: false, ttl } : undefined;
 }

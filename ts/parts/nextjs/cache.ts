@@ -17,7 +17,7 @@ import {
 type NextCacheKeyspace = Keyspace<
   NextCacheKey,
   NextCacheCommand,
-  null,
+  boolean | null,
   readonly string[],
   NextCacheEntry | TagStatus
 >;

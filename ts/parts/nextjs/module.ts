@@ -1,5 +1,7 @@
 /** The module behind the Next.js caches. Field names are part of the data format. */
 import type { CommandContext, ValuePerKey } from "../../node/core-api.ts";
+import type { Put } from "../../shard/module/module.ts";
+import { applyPut } from "../../shard/module/put.ts";
 import { unknownRequest } from "../unknown-request.ts";
 
 /** The key that stores all marks. A mark records the revalidation of a tag. */
@@ -76,18 +78,17 @@ export const nextCacheModule: ValuePerKey<
   NextCacheEntry | Marks,
   NextCacheKey,
   NextCacheCommand,
-  null,
+  boolean | null,
   readonly string[],
   NextCacheEntry | TagStatus
 > = {
   kind: "the cache of Next.js",
   builtInVersion: 1,
   readsLocally: true,
-  command(stored, _size, _key, command, context) {
-    if (command.type === "set") {
-      context.endsAt = context.now + command.lifetime;
-      return [null, 1, command.entry, 1];
-    }
+  asPut: (_key, command) => putOf(command),
+  command(stored, size, _key, command, context) {
+    const put = putOf(command);
+    if (put !== undefined) return applyPut(put, stored, size, context);
     if (command.type !== "mark" || !Array.isArray(command.tags)) {
       throw unknownRequest("command");
     }
@@ -106,6 +107,11 @@ export const nextCacheModule: ValuePerKey<
     return [{ type: "standing", last: stored.last, gone, stale, goneTime, staleTime }, 1];
   },
 };
+
+function putOf(command: NextCacheCommand): Put<NextCacheEntry | Marks> | undefined {
+  if (command?.type !== "set" || typeof command.lifetime !== "number") return undefined;
+  return { value: command.entry, ifAbsent: false, ttl: command.lifetime };
+}
 
 /** When a revalidation happened, or 0 for none. One that 0.4.0 made may postdate anything. */
 export function timeOf(version: number, time: number | undefined): number {

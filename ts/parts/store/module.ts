@@ -10,6 +10,8 @@ import {
   type Keyspace,
   type ValuePerKey,
 } from "../../node/core-api.ts";
+import type { Put } from "../../shard/module/module.ts";
+import { applyPut, DELETION } from "../../shard/module/put.ts";
 import { unknownRequest } from "../unknown-request.ts";
 
 /** Inclusive limits for the result of an increment. */
@@ -59,16 +61,28 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
   builtInVersion: 1,
   valueQuery: "get",
   readsLocally: true,
-  command(current, _size, key, command, context) {
+  asPut(key, command) {
+    try {
+      const put = putOf(command);
+      if (put !== undefined) {
+        checkFields(command);
+        checkCommand(key, command);
+      }
+      return put;
+    } catch {
+      // The leader reports it.
+      return undefined;
+    }
+  },
+  command(current, size, key, command, context) {
     checkFields(command);
     checkCommand(key, command);
     const exists = current !== undefined;
     switch (command.type) {
       case "set":
-        return write(true, command.value, command.ttl ?? Infinity, context);
       case "setIfAbsent":
-        if (exists) return skip(current, context);
-        return write(true, command.value, command.ttl, context);
+      case "delete":
+        return applyPut(putOf(command) as Put, current, size, context);
       case "compareAndSet":
         if (!isEqual(current, command.expected)) return skip(current, context);
         return write(true, command.value, command.ttl, context);
@@ -82,8 +96,6 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
       case "expire":
         context.unchanged = true;
         return write(exists, current, command.ttl, context);
-      case "delete":
-        return [exists, 1, undefined, 0];
       case "check":
         if (!isEqual(current, command.expected)) {
           throw new Error(`${CHECK_FAILED}: the key does not have the expected value`);
@@ -98,6 +110,19 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
     throw unknownRequest("query", '"get" or "ttl"');
   },
 };
+
+function putOf(command: StoreCommand): Put | undefined {
+  switch (command.type) {
+    case "set":
+      return { value: command.value, ifAbsent: false, ttl: command.ttl ?? Infinity };
+    case "setIfAbsent":
+      return { value: command.value, ifAbsent: true, ttl: command.ttl };
+    case "delete":
+      return DELETION;
+    default:
+      return undefined;
+  }
+}
 
 /** Validates a command's key and arguments. @throws `INVALID_KEY`, `INVALID_OPTION` */
 export function checkCommand(key: Key, command: StoreCommand): void {

@@ -20,6 +20,7 @@ import type {
 import { StoreAtomicOperation } from "./atomic.ts";
 import { closedError, type StoreLifecycle } from "./lifecycle.ts";
 import type { StoreListing, StoreListOptions } from "./listing.ts";
+import { allWritten, listOf } from "./many.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
 import { StoreTransaction } from "./transaction.ts";
 import { type StoreWatch, watchUntilClosed } from "./watch.ts";
@@ -48,6 +49,8 @@ const WRITE_OPTIONS: readonly (keyof StoreWriteOptions)[] = [
   "shardLockRetry",
   "shardLockRetryInterval",
 ];
+const MANY_OPTIONS = WRITE_OPTIONS.filter((name) => name !== "id");
+const DELETE_MANY_OPTIONS = MANY_OPTIONS.filter((name) => name !== "ttl");
 /** Concurrent reads of one `getMany`, so that a long list does not overload the node. */
 const READS_IN_FLIGHT_MAX = 256;
 
@@ -142,6 +145,41 @@ export class Store<Value = unknown> implements AsyncDisposable {
   }
 
   /**
+   * Writes several keys, each as `set` does. It is not atomic: others can see some of the writes
+   * before the rest, and a failure can leave some applied. Use `atomic` for all or nothing.
+   *
+   * @param entries - Up to 100,000 `[key, value]` pairs, such as a `Map`. A repeated key gets its
+   *   last value.
+   * @param options - As for `set`, without `id`. The TTL applies to every key.
+   * @throws As `set`, once all writes have ended. The error's `outcomes` says for each entry whether
+   *   it was applied. Without `outcomes`, nothing was written.
+   * @example
+   * ```ts
+   * await store.setMany([
+   *   ["ada", 1],
+   *   ["grace", 2],
+   * ]);
+   * ```
+   */
+  async setMany(
+    entries: Iterable<readonly [Key, Value]>,
+    options?: Omit<StoreWriteOptions, "id">,
+  ): Promise<void> {
+    await this.lifecycle.run(() => {
+      if (options !== undefined) checkOptions(options, MANY_OPTIONS);
+      const { ttl, ...call } = options ?? {};
+      const pairs = "[key, value] pairs, such as a Map or Object.entries(object)";
+      const writes = listOf("entries", entries, pairs).map((entry): [Key, StoreCommand] => {
+        if (!Array.isArray(entry) || entry.length !== 2)
+          throw invalidOption("Each entry", entry, "a [key, value] pair");
+        const [key, value] = entry as [Key, Value];
+        return [key, ttl === undefined ? { type: "set", value } : { type: "set", value, ttl }];
+      });
+      return this.sendMany(writes, options && call);
+    });
+  }
+
+  /**
    * Writes a key only if it does not exist.
    *
    * @param key - The key to create.
@@ -218,6 +256,31 @@ export class Store<Value = unknown> implements AsyncDisposable {
    */
   delete(key: Key, options?: CommandOptions): Promise<boolean> {
     return this.lifecycle.run(() => this.send(key, { type: "delete" }, options));
+  }
+
+  /**
+   * Deletes several keys, each as `delete` does. Like `setMany`, it is not atomic.
+   *
+   * @param keys - Up to 100,000 keys.
+   * @param options - Timeout, retries and abort signal.
+   * @returns How many of the keys existed.
+   * @throws As `setMany`.
+   */
+  deleteMany(
+    keys: readonly Key[] | ReadonlySet<Key>,
+    options?: Omit<CommandOptions, "id">,
+  ): Promise<number> {
+    return this.lifecycle.run(async () => {
+      if (options !== undefined) checkOptions(options, DELETE_MANY_OPTIONS);
+      // A byte array is one key, although it is iterable.
+      if (ArrayBuffer.isView(keys)) throw invalidOption("The list of keys", keys, "an array");
+      const list = listOf("keys", keys, "an array");
+      const existed = await this.sendMany(
+        list.map((key) => [key, { type: "delete" }]),
+        options,
+      );
+      return existed.filter(Boolean).length;
+    });
   }
 
   /**
@@ -477,6 +540,14 @@ export class Store<Value = unknown> implements AsyncDisposable {
       const { ttl, ...call } = options;
       return this.send(key, ttl === undefined ? command : { ...command, ttl }, call);
     });
+  }
+
+  private sendMany(
+    writes: readonly (readonly [Key, StoreCommand])[],
+    call: CommandOptions | undefined,
+  ): Promise<unknown[]> {
+    for (const [key, command] of writes) checkCommand(key, command);
+    return allWritten(writes.map(([key, command]) => this.keyspace.command(key, command, call)));
   }
 
   private send<T>(key: Key, command: StoreCommand, call: CommandOptions | undefined): Promise<T> {

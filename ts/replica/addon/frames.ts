@@ -25,6 +25,19 @@ export const FLAG_HOST = 1 << 25;
 /** Flag in a record's key word: the record's last word is its stamp for the eviction fence. */
 export const FLAG_STAMP = 1 << 26;
 
+/** Flag in a record's key word: the argument is followed by a put's trailer, before any stamp. */
+export const FLAG_PUT = 1 << 27;
+
+/** Words of a put's trailer, the conditional bit of its first word, and the answer `true`. */
+export const PUT = {
+  offset: 0,
+  length: 1,
+  ttl: 2,
+  trailerBytes: 16,
+  ifAbsent: 0x8000_0000,
+  accepted: 0x7f,
+} as const;
+
 /** Words of an entry's header. */
 export const ENTRY = { version: 0, batches: 1, now: 2, seed: 4, headerBytes: 24 } as const;
 /** Words of a batch's header. */
@@ -70,10 +83,15 @@ export const EVENT_TYPE = {
   entryFailed: 25,
   stateLost: 26,
   bound: 27,
+  putsApplied: 28,
+  putAnswers: 29,
 } as const;
 
 /** Words of a "run" event's payload. */
 export const RUN = { ticket: 0, follows: 2, results: 4, length: 5, entry: 6 } as const;
+
+/** Words of a "puts applied" event's payload. */
+export const PUTS_APPLIED = { index: 0, bytes: 2, local: 3, keys: 4 } as const;
 
 /** Outcomes that the host reports for a "run" event. */
 export const RUN_OUTCOME = { done: 0, notRun: 1, unknown: 2 } as const;

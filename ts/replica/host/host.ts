@@ -277,7 +277,10 @@ export class Host {
         this.handleLogMessage(from, payload);
         return;
       case EVENT_TYPE.results:
-        this.handleResults(group, readBytes(from, payload));
+        this.handleResults(group, () => this.takeResults(readBytes(from, payload)));
+        return;
+      case EVENT_TYPE.putAnswers:
+        this.handleResults(group, () => this.listener.putsAnswered?.(readBytes(from, payload)));
         return;
       case EVENT_TYPE.memberRemoved:
         this.detach(group);
@@ -396,7 +399,10 @@ export class Host {
     const { replica } = hosted;
     switch (type) {
       case EVENT_TYPE.entryApplied:
-        this.entryApplied(replica, from, payload);
+        this.entryApplied(replica, type, from, payload, readLong(words, payload + 2));
+        break;
+      case EVENT_TYPE.putsApplied:
+        this.entryApplied(replica, type, from, payload, readLong(words, payload));
         break;
       case EVENT_TYPE.run:
       case EVENT_TYPE.entryFailed:
@@ -450,17 +456,23 @@ export class Host {
   }
 
   /**
-   * A lease holder may already answer from this entry, so the leader's reads wait for it. They
+   * A lease holder or the caller of a put may know of this entry, so the leader's reads wait for it. They
    * resume only once its cached keys are updated, or discarded after an error.
    */
-  private entryApplied(replica: Replica, from: EventBuffer, payload: number): void {
+  private entryApplied(
+    replica: Replica,
+    type: number,
+    from: EventBuffer,
+    payload: number,
+    index: number,
+  ): void {
     try {
-      replica.native?.handle(EVENT_TYPE.entryApplied, from, payload);
+      replica.native?.handle(type, from, payload);
       this.touched.add(replica);
     } catch (error) {
       replica.native?.giveUp(error);
     }
-    replica.skipTo(readLong(from.words, payload + 2));
+    replica.skipTo(index);
   }
 
   /** Tracks snapshot write failures. Kind 0 means that the group has recovered. */
@@ -537,9 +549,9 @@ export class Host {
     settleResults(bytes, this.self, (request, result) => this.listener.settled(request, result));
   }
 
-  private handleResults(group: number, bytes: Uint8Array): void {
+  private handleResults(group: number, take: () => void): void {
     try {
-      this.takeResults(bytes);
+      take();
     } catch (error) {
       // The affected calls time out with an unknown outcome.
       this.listener.logged(

@@ -8,6 +8,8 @@ import type { Replica } from "./replica.ts";
 export interface NodeListener {
   /** A local caller's request has a result. */
   settled(request: number, result: Result): void;
+  /** A leader's engine has answered puts of local callers. */
+  putsAnswered?(answers: Uint8Array): void;
   /** The engine failed a request. If `unknown` is set, it may still have been applied. */
   refused(request: number, group: number, reason: number, unknown: boolean): void;
   /** A group has another leader, or none (0). */

@@ -566,7 +566,10 @@ export class ValueLoader {
 
   /** Stores a value that was read from the engine. */
   found(key: CachedKey, committed: Committed): void {
+    const { version } = key;
     key.adopt(committed);
+    // If a put has changed the key since the batch began, the shard must refuse the batch.
+    if (key.first !== null) key.version = version;
     this.context.setWeight(key, committed.bytes);
   }
 

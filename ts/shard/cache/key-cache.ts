@@ -55,6 +55,11 @@ export class KeyCache implements KeyHolder {
     return key;
   }
 
+  /** Whether no key has been added in this epoch. */
+  get isEmpty(): boolean {
+    return !this.hasAny;
+  }
+
   /** All keys of the current epoch. */
   all(): CachedKey[] {
     return this.keys.filter(({ epoch }) => epoch === this.epoch);

@@ -1,4 +1,5 @@
 /** Dispatches commands on a shard's leader and handles gaining and losing leadership. */
+import { identityOfEncoded } from "../../base/codec/key.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
@@ -43,6 +44,10 @@ import { checkHandoffLimit } from "./transfer/handoff-limit.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
 import { KeyQueues } from "./write/key-queues.ts";
 import type { ControlSection } from "./write/proposals.ts";
+import { PutGate } from "./write/put-gate.ts";
+
+/** The hash, the length and the expiry time that precede each key of a "puts applied" event. */
+const PUT_KEY_HEADER_BYTES = 16;
 
 /** The dependencies of `Leadership`. */
 export interface LeadershipContext
@@ -64,6 +69,8 @@ export interface LeadershipContext
   expiry(): Expiry | null;
   /** The refusal for a hash that the shard does not own, or `null`. */
   outside(hash: number): Refusal | null;
+  /** Whether the host could do without seeing puts. */
+  mayAllowPuts(): boolean;
   /** Reports that a transfer step was, or may have been, applied. */
   moved(): void;
   /** Reports that commands were returned to their callers. Later queued ones must follow. */
@@ -82,6 +89,7 @@ export class Leadership {
   readonly queryExpiry: QueryExpiry;
   readonly scanExpiry: ScanExpiry;
   readonly transactions: ShardTransactions;
+  readonly puts: PutGate;
   private readonly context: LeadershipContext;
   private readonly queues: KeyQueues;
   private readonly bulk: BulkOperations;
@@ -95,13 +103,27 @@ export class Leadership {
   /** The local callers' session, set by the first local command since the last flush. */
   private own: Sender | null = null;
   private onFlushed: (() => void) | null = null;
+  /** The cumulative size of the entries of puts. */
+  private putBytes = 0;
+  /** Whether a batch was committed. Other entries, such as checks, must not enable puts. */
+  private hasWritten = false;
 
   constructor(context: LeadershipContext) {
     this.context = context;
     this.clock = new ShardClock(context);
     this.tickets = new OpenTickets(context.sendResults);
     const { engine, group, node, runner, alarmRunner, time, shard, keys, callers } = context;
+    this.puts = new PutGate({
+      engine,
+      group,
+      features: context.ids.features,
+      isEligible: context.mayAllowPuts,
+      isBusy: () => this.bulk.isBlocking || !this.transactions.isIdle,
+      barrier: (onResult) =>
+        this.queues.sendAlone({ call: null, write: () => undefined, onResult }),
+    });
     this.queues = new KeyQueues({
+      conflicted: () => this.puts.pause(),
       observer: () => shard.observer,
       expose: (index) => shard.gate?.expose(index),
       engine,
@@ -118,6 +140,7 @@ export class Leadership {
       scheduleDue: (due, isAlarm) => this.scanner.expect(due, isAlarm),
       batchCommitted: ({ load, hash }, isChanged) => {
         shard.load += load;
+        this.hasWritten = true;
         if (isChanged) context.subscriptions.changed(hash);
       },
       settled: (call, result) => this.settled(call, result),
@@ -166,6 +189,7 @@ export class Leadership {
       queues: this.queues,
       range: () => shard.range,
       spool: context.spool,
+      puts: this.puts,
       module: () => runner.module,
       observer: () => shard.observer,
       resume: (work) => this.resume(work),
@@ -209,6 +233,7 @@ export class Leadership {
       queues,
       bulk,
       queryExpiry,
+      puts: this.puts,
       peers: context.transactionPeers,
       run: (work) =>
         this.runOutsideEvent(() => {
@@ -296,6 +321,7 @@ export class Leadership {
     this.scanner.start();
     this.queues.ids.start();
     this.transactions.begin();
+    this.puts.update();
   }
 
   /** Runs a command from the local fast path. */
@@ -367,6 +393,25 @@ export class Leadership {
     // Let the resumed batches acknowledge earlier results, without waiting for new calls.
     if (!this.queues.isIdle) this.ownSender();
     this.bulk.advance();
+    if (this.hasWritten) this.puts.hostWrote();
+  }
+
+  /** Catches up with an entry of puts, given its size and its list of keys. Returns their number. */
+  putsApplied(index: number, bytes: number, list: Buffer): number {
+    const { keys, subscriptions } = this.context;
+    let count = 0;
+    for (let at = 0; at < list.length; count++) {
+      const [hash, ends] = [list.readUInt32LE(at), list.readDoubleLE(at + 8)];
+      const start = at + PUT_KEY_HEADER_BYTES;
+      at = start + list.readUInt32LE(at + 4);
+      const key = keys.isEmpty ? undefined : keys.find(identityOfEncoded(list.subarray(start, at)));
+      if (key !== undefined) this.queues.invalidate(key);
+      if (ends !== 0) this.scanner.expect(ends);
+      subscriptions.changed(hash);
+    }
+    this.putBytes += bytes;
+    this.puts.applied(index);
+    return count;
   }
 
   /** Handles a failed or indeterminate proposal. Other in-flight entries may be lost too. */
@@ -446,7 +491,7 @@ export class Leadership {
   }
 
   get bytesLogged(): number {
-    return this.queues.inFlight.bytes;
+    return this.queues.inFlight.bytes + this.putBytes;
   }
 
   get hookCallsWaiting(): number {
@@ -478,6 +523,7 @@ export class Leadership {
     this.alarms.clear();
     this.scanner.stop();
     this.queues.ids.stop();
+    this.puts.close();
     this.transactions.stop();
     this.transactions.reset();
   }
@@ -511,6 +557,7 @@ export class Leadership {
     this.alarms.clear();
     this.scanner.startAgain();
     this.transactions.reset();
+    this.puts.reset();
     this.senders.clear();
     this.own = null;
     this.tickets.giveUp();

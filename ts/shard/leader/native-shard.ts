@@ -12,7 +12,7 @@ import type {
   NativeShardSummary,
 } from "../../replica/addon/engine-types.ts";
 import { readBytes, readLong } from "../../replica/addon/event-buffer.ts";
-import { EVENT_TYPE } from "../../replica/addon/frames.ts";
+import { EVENT_TYPE, PUTS_APPLIED } from "../../replica/addon/frames.ts";
 import type { MaybePromise } from "../../replica/addon/pages.ts";
 import { ReplicaContext } from "../../replica/machine/context.ts";
 import {
@@ -131,6 +131,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private readonly callers: Callers;
   /** Local commands deferred to the end of the turn. */
   private readonly deferredCalls: Call[] = [];
+  /** False while the replica is quarantined or its code is being replaced. */
+  private mayServe = true;
   /** Whether `endTurn` is scheduled. */
   private isTurnWatched = false;
   /** Whether this node won the election, even if it is still applying earlier entries. */
@@ -192,6 +194,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       time: new ReplicaContext(() => undefined),
       expiry: () => this.expiry,
       outside: (hash) => this.outside(hash),
+      mayAllowPuts: () => this.mayAllowPuts,
       moved: () => this.moved(),
       gaveUp: () => this.returnCalls(),
       missed: () => this.deliverHookEvents(),
@@ -215,7 +218,19 @@ export class NativeShard extends NativeMachine implements HostedShard {
 
   set observer(observer: ShardObserver | null) {
     this.currentObserver = observer;
+    this.leadership.puts.update();
     this.scheduleHookEvents();
+  }
+
+  /** Whether the engine currently applies puts. */
+  get takesPuts(): boolean {
+    return this.leadership.puts.isOpen;
+  }
+
+  /** Hooks, default TTLs and restores need the host to see each write. */
+  private get mayAllowPuts(): boolean {
+    if (this.module.asPut === undefined || this.leaderInfo === null || !this.mayServe) return false;
+    return this.currentObserver === null && this.expiry === null && this.heldSince === null;
   }
 
   /** The local replica's status. */
@@ -270,6 +285,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   hold(since: number | null): void {
     this.heldSince = since;
     this.replaceModule(this.boundModule);
+    this.leadership.puts.update();
     if (since !== null) return;
     this.leadership.releaseAlarms();
     this.subscriptions.notifyAll();
@@ -290,6 +306,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
     // Grants outlive a withdrawal, so the clock must know of them first.
     this.leadership.clock.noticeLeases();
     this.localReads.allow(mayServe);
+    this.mayServe = mayServe;
+    this.leadership.puts.update();
   }
 
   owns(hash: number): boolean {
@@ -416,9 +434,23 @@ export class NativeShard extends NativeMachine implements HostedShard {
     } else if (type === EVENT_TYPE.entryApplied) {
       const long = (word: number) => readLong(from.words, at + word);
       leadership.applied(long(0), long(2), long(4), readBytes(from, at + 6), from.receivedAt);
+    } else if (type === EVENT_TYPE.putsApplied) {
+      this.putsApplied(from, at);
     } else {
       leadership.proposalFailed();
     }
+  }
+
+  private putsApplied(from: EventBytes, at: number): void {
+    const { words } = from;
+    const { buffer, byteOffset, length } = readBytes(from, at + PUTS_APPLIED.keys);
+    const count = this.leadership.putsApplied(
+      readLong(words, at + PUTS_APPLIED.index),
+      words[at + PUTS_APPLIED.bytes] as number,
+      Buffer.from(buffer, byteOffset, length),
+    );
+    this.load += count;
+    this.meter.countPuts(count, words[at + PUTS_APPLIED.local] as number);
   }
 
   withdraw(sender: SessionId, requests: readonly number[]): void {

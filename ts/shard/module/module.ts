@@ -51,6 +51,19 @@ export type CommandOutcome<Value, Ret> = readonly [
   nextSize: number,
 ];
 
+/**
+ * A write that needs no application code, so the leader's engine can apply it. Its load
+ * and size are 1. Its result is `false` if `ifAbsent` prevents it, or if it deletes a missing key.
+ */
+export interface Put<Value = unknown> {
+  /** One of the command's properties, or `undefined` to delete the key. */
+  readonly value: Value | undefined;
+  /** Whether an existing key is left unchanged. */
+  readonly ifAbsent: boolean;
+  /** Milliseconds, or `Infinity`. With `ifAbsent`, `undefined` selects the keyspace's default. */
+  readonly ttl: number | undefined;
+}
+
 /** The return value of a query: the caller's result and the query's load. */
 export type QueryOutcome<QueryRet> = readonly [ret: QueryRet, load: number];
 
@@ -102,6 +115,11 @@ export interface ValuePerKey<
   readonly readsLocally?: boolean | undefined;
   /** @internal A query whose result is the value itself, which the leader's engine can answer. */
   readonly valueQuery?: string | undefined;
+  /**
+   * @internal Describes a valid command that is a put. `command` must pass the same description to
+   * `applyPut`. It runs on the caller, and must not throw.
+   */
+  asPut?(key: Key, arg: Command): Put<Value> | undefined;
   /** @internal Keys and arguments are generated, so a repeated transaction has other ones. */
   readonly generatesCalls?: boolean | undefined;
   /**

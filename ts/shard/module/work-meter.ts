@@ -39,6 +39,12 @@ export class WorkMeter {
     if (startedAt >= 0) this.record(performance.now() - startedAt, hash);
   }
 
+  /** Counts writes that the engine has applied, which take no time in the module. */
+  countPuts(count: number, localCount: number): void {
+    this.calls += count;
+    this.localCalls += localCount;
+  }
+
   /** Returns the work since the last call. */
   take(): Work {
     const { calls, localCalls, moduleMs, hotKeyMs } = this;

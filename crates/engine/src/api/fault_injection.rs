@@ -24,7 +24,7 @@ impl Engine {
     /// For tests: reports that the host's clock is this far ahead, so that the engine does not
     /// return values that the host considers expired.
     pub fn set_clock_offset(&self, milliseconds: u64) {
-        (self.0.test_clock_offset_ms).store(milliseconds, Ordering::Relaxed);
+        (self.0.proposer.test_clock_offset_ms).store(milliseconds, Ordering::Relaxed);
     }
 
     /// For tests: makes a group's openraft core panic.

@@ -63,6 +63,19 @@ impl Engine {
         self.0.proposer.notify();
     }
 
+    /// Sets whether the engine takes the shard's puts, until the group is reopened. Returns the index
+    /// of the last `PutsApplied` event, or `None` if puts that it has taken are unfinished. Once puts
+    /// are stopped, those precede the next entry from [`Self::propose`].
+    #[must_use]
+    pub fn allow_puts(&self, group: u32, is_allowed: bool) -> Option<u64> {
+        let Some(open) = self.0.find(group) else {
+            return Some(0);
+        };
+        let mut puts = open.puts.lock();
+        puts.sequencer.is_allowed = is_allowed;
+        (puts.sequencer.queued() + puts.sequencer.in_flight == 0).then_some(puts.reported)
+    }
+
     /// Looks up an encoded key in the local replica. May block on disk.
     pub fn find_record(&self, group: u32, key: &[u8]) -> Result<Option<Record>, EngineError> {
         let found = self.shard(group, |shard| shard.find(key));

@@ -38,6 +38,7 @@ const NOT_LEADER: u8 = 2;
 const UNKNOWN: u8 = 3;
 const EXCLUDED: u8 = 4;
 const OUT_OF_ORDER: u8 = 5;
+const PUTS: u8 = 6;
 
 /// Size of the group id and the results flag, written into the entry's reserved header space. The
 /// predecessor batch number from `order.rs` follows them.
@@ -48,6 +49,8 @@ pub(crate) const ADDRESS_BYTES: usize = 8;
 pub(crate) enum Outcome {
     /// Applied. Carries the leader's results if requested.
     Applied(Bytes),
+    /// Applied as puts. Carries their answers. Senders of 0.4.0 send no puts.
+    Puts(Bytes),
     /// Not proposed. Carries a leader hint, or 0.
     NotLeader(u64),
     /// Possibly proposed.
@@ -67,6 +70,10 @@ impl Outcome {
                 bytes.put_u8(APPLIED);
                 bytes.put_slice(results);
             }
+            Outcome::Puts(answers) => {
+                bytes.put_u8(PUTS);
+                bytes.put_slice(answers);
+            }
             Outcome::NotLeader(leader) => {
                 bytes.put_u8(NOT_LEADER);
                 bytes.put_u64_le(*leader);
@@ -85,6 +92,7 @@ impl Outcome {
     pub(crate) fn decode(mut bytes: Bytes) -> Outcome {
         match bytes.try_get_u8() {
             Ok(APPLIED) => Outcome::Applied(bytes),
+            Ok(PUTS) => Outcome::Puts(bytes),
             Ok(NOT_LEADER) => bytes
                 .try_get_u64_le()
                 .map_or(Outcome::Unknown, Outcome::NotLeader),
@@ -155,7 +163,10 @@ impl Forward {
             let outcome = answered.map_or(Ok(Outcome::Unknown), |it| it.map(Outcome::decode));
             to.found(
                 asked,
-                matches!(outcome, Ok(Outcome::Applied(_) | Outcome::OutOfOrder)),
+                matches!(
+                    outcome,
+                    Ok(Outcome::Applied(_) | Outcome::Puts(_) | Outcome::OutOfOrder)
+                ),
             );
             match outcome {
                 Ok(Outcome::NotLeader(other)) => hint = if other == asked { 0 } else { other },

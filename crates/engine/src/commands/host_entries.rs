@@ -8,13 +8,12 @@ use openraft::raft::ClientWriteResult;
 use raft_kv_state::Entry;
 
 use crate::entries::STORED_HEADER_BYTES;
-use crate::groups::Group;
+use crate::groups::{Group, HostEntry};
 use crate::host::{Event, EventQueue};
 use crate::raft::{Applied, Callback, Commands, Raft, TypeConfig};
 
-/// Proposes a group's queued host entries in order.
-pub(super) async fn propose_host_entries(group: &Group, raft: &Raft) {
-    let written = std::mem::take(&mut *group.written.lock());
+/// Proposes a group's host entries in order.
+pub(super) async fn propose_host_entries(group: &Group, raft: &Raft, written: Vec<HostEntry>) {
     let replica = &group.replica;
     for entry in written {
         replica.quiescence.touch();

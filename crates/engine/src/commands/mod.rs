@@ -3,6 +3,7 @@
 mod forwarding;
 mod host_entries;
 mod proposer;
+mod puts;
 mod routes;
 mod submission;
 

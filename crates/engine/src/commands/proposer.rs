@@ -5,19 +5,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use futures::future::{BoxFuture, select};
 use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::commands::forwarding::{Forward, Outcome};
 use crate::commands::host_entries::propose_host_entries;
-use crate::entries::{
-    Calls, ClosedInFlight, PendingRefusals, Proposal, STORED_HEADER_BYTES, follows,
-};
+use crate::entries::{Calls, ClosedInFlight, PendingRefusals, Proposal};
 use crate::error::EngineError;
 use crate::groups::{CommandQueue, Destination, Group, Intake, wake_group};
 use crate::host::{Event, EventQueue, PendingReplies, Reason};
@@ -25,7 +23,7 @@ use crate::limits::REQUEST_WAIT;
 use crate::network::Links;
 use crate::raft::{Applied, Callback, Commands, TypeConfig};
 use crate::statistics::Counters;
-use crate::world::spawn;
+use crate::world::{InjectedBugs, spawn};
 
 /// Poll interval for groups blocked by disk backpressure.
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -45,8 +43,11 @@ pub(crate) struct Proposer {
     pub(crate) pending_refusals: Mutex<PendingRefusals>,
     /// In-flight entries of closed groups.
     pub(crate) flights: ClosedInFlight,
-    /// Commands being executed by the host.
+    /// Commands of native shards that await their outcome.
     pub(crate) runs: PendingReplies<Outcome>,
+    /// How far a test's clock is ahead of the system's.
+    pub(crate) test_clock_offset_ms: AtomicU64,
+    pub(super) injected_bugs: InjectedBugs,
     listed: Mutex<Vec<Destination>>,
     work: Notify,
     stopped: AtomicBool,
@@ -55,7 +56,12 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    pub(crate) fn new(events: Arc<EventQueue>, counters: Arc<Counters>, links: Arc<Links>) -> Self {
+    pub(crate) fn new(
+        events: Arc<EventQueue>,
+        counters: Arc<Counters>,
+        links: Arc<Links>,
+        injected_bugs: InjectedBugs,
+    ) -> Self {
         Self {
             events,
             counters,
@@ -63,6 +69,8 @@ impl Proposer {
             pending_refusals: Mutex::default(),
             flights: ClosedInFlight::default(),
             runs: PendingReplies::default(),
+            test_clock_offset_ms: AtomicU64::new(0),
+            injected_bugs,
             listed: Mutex::default(),
             work: Notify::new(),
             stopped: AtomicBool::new(false),
@@ -161,7 +169,10 @@ impl Proposer {
             });
             return;
         }
-        propose_host_entries(group, raft).await;
+        // Taken first, so that an entry that the host wrote after it stopped puts follows them all.
+        let written = std::mem::take(&mut *group.written.lock());
+        self.propose_puts(group, raft).await;
+        propose_host_entries(group, raft, written).await;
         loop {
             let should_forward = replica.should_forward();
             let next = if should_forward {
@@ -176,7 +187,7 @@ impl Proposer {
                 continue;
             }
             if replica.shard.is_some() {
-                self.execute_locally(to, proposal);
+                self.execute_locally(group, to, proposal);
                 continue;
             }
             self.counters
@@ -286,34 +297,16 @@ impl Proposer {
         });
     }
 
-    /// Passes local commands to the host, which executes them and replies to the callers.
-    fn execute_locally(self: &Arc<Self>, to: &Destination, proposal: Proposal) {
+    /// Has local commands executed on this node. The host replies to the callers of its own.
+    fn execute_locally(self: &Arc<Self>, group: &Arc<Group>, to: &Destination, proposal: Proposal) {
         let (stored, mut guard) = self.guard(to, proposal);
-        let outcome = self.request_execution(to.queue().group, &stored.freeze(), false);
+        let outcome = self.request_execution(group, stored.freeze(), false);
         spawn(async move {
             // No outcome means the group closed. Dropping the guard refuses the commands.
             if let Ok(outcome) = outcome.await {
                 guard.end(&outcome);
             }
         });
-    }
-
-    /// Asks the host to execute commands. `results` is set if another node needs the results.
-    pub(crate) fn request_execution(
-        &self,
-        group: u32,
-        stored: &Bytes,
-        results: bool,
-    ) -> oneshot::Receiver<Outcome> {
-        let (ticket, outcome) = self.runs.open(group);
-        self.events.push(Event::Run {
-            group,
-            ticket,
-            results,
-            follows: follows(stored),
-            entry: stored.slice(STORED_HEADER_BYTES..),
-        });
-        outcome
     }
 
     /// Returns capacity to the admission limits.
@@ -418,6 +411,11 @@ impl ProposalGuard {
     fn end(&mut self, outcome: &Outcome) {
         match outcome {
             Outcome::Applied(_) => self.release(),
+            Outcome::Puts(answers) => {
+                let (group, answers) = (self.to.queue().group, answers.clone());
+                (self.proposer.events).push(Event::PutAnswers { group, answers });
+                self.release();
+            }
             Outcome::NotLeader(leader) => self.refuse(Reason::NotLeader, *leader, false),
             Outcome::OutOfOrder | Outcome::Excluded(_) => self.refuse(Reason::NotLeader, 0, false),
             Outcome::Unknown => self.refuse(Reason::NotLeader, 0, true),

@@ -55,6 +55,8 @@ pub(crate) mod event_type {
     pub(crate) const ENTRY_FAILED: u32 = 25;
     pub(crate) const STATE_LOST: u32 = 26;
     pub(crate) const BOUND: u32 = 27;
+    pub(crate) const PUTS_APPLIED: u32 = 28;
+    pub(crate) const PUT_ANSWERS: u32 = 29;
 }
 
 /// A command's destination.

@@ -4,6 +4,9 @@ mod batching;
 mod entry_layout;
 mod frames;
 mod order;
+mod pacing;
+mod puts;
+mod sequencer;
 mod stamping;
 
 pub(crate) use batching::{Origin, Pending, Proposal, Session};
@@ -12,6 +15,9 @@ pub(crate) use frames::{
     ENTRY_HEADER_BYTES, EventWriter, Record, Records, Route, event_type, word,
 };
 pub(crate) use order::{
-    Calls, ClosedInFlight, InFlight, LastEntries, PendingRefusals, Pipeline, follows, key_of,
+    Calls, ClosedInFlight, InFlight, LastEntries, PendingRefusals, Pipeline, key_of,
 };
+pub(crate) use pacing::{Pacer, RoundCounts};
+pub(crate) use puts::{PutSummary, encode_answers, encode_puts};
+pub(crate) use sequencer::{Arrival, Outlet, Round, Sequencer};
 pub(crate) use stamping::Stamper;

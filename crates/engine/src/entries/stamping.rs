@@ -107,6 +107,14 @@ impl Stamper {
             .map_or(time_ms, |it| time_ms.min(it.time_ms))
     }
 
+    /// Like [`Self::time_ms`], under a test clock that is `offset_ms` ahead of the system's.
+    pub(crate) fn time_with_offset_ms(&self, offset_ms: u64) -> f64 {
+        match offset_ms {
+            0 => self.time_ms(),
+            _ => (self.time_ms()).max(self.world.time_of_day_ms() + offset_ms as f64),
+        }
+    }
+
     /// Returns a time (Unix ms) that the group will not pass before `until` on the steady clock.
     pub(crate) fn promise_horizon(&self, until: Duration) -> f64 {
         let mut horizons = self.horizons.lock();

@@ -8,8 +8,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::entries::InFlight;
+use crate::groups::puts::Puts;
 use crate::groups::queue::CommandQueue;
 use crate::raft::{Raft, Replica};
+use crate::world::InjectedBugs;
 
 /// An entry encoded by the host.
 pub(crate) struct HostEntry {
@@ -30,6 +32,7 @@ pub(crate) struct Group {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Host entries waiting to be proposed.
     pub(crate) written: Mutex<Vec<HostEntry>>,
+    pub(crate) puts: Mutex<Puts>,
     /// Whether the proposer should trigger a snapshot.
     pub(crate) snapshot_wanted: AtomicBool,
     raft: OnceLock<Raft>,
@@ -37,7 +40,11 @@ pub(crate) struct Group {
 
 impl Group {
     /// Creates a group that queues commands until openraft starts.
-    pub(crate) fn new(replica: Arc<Replica>, flight: Arc<InFlight>) -> Self {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        flight: Arc<InFlight>,
+        injected_bugs: InjectedBugs,
+    ) -> Self {
         Self {
             id: replica.id,
             queue: CommandQueue::new(replica.id, replica.stamper.clone(), flight),
@@ -45,6 +52,7 @@ impl Group {
             turn: tokio::sync::Mutex::new(()),
             changing: tokio::sync::Mutex::new(()),
             written: Mutex::default(),
+            puts: Mutex::new(Puts::new(injected_bugs)),
             snapshot_wanted: AtomicBool::new(false),
             raft: OnceLock::new(),
         }
@@ -81,6 +89,7 @@ impl Group {
         self.replica.is_bound()
             && self.replica.leads_others()
             && self.queue.is_empty()
+            && self.puts.lock().sequencer.queued() == 0
             && self.replica.members.lock().voter_sets().len() == 1
             && self.changing.try_lock().is_ok()
     }

@@ -156,6 +156,11 @@ impl EventQueue {
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    /// Whether the byte limit is reached.
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes() >= self.bytes_max
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.waiting.lock().bytes
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raft_kv_journal::JournalError;
 
-use crate::entries::{EventWriter, event_type};
+use crate::entries::{EventWriter, PutSummary, event_type};
 use crate::host::calls::Caller;
 use crate::host::log_level::LogLevel;
 use crate::shards::EntryResult;
@@ -173,6 +173,17 @@ pub(crate) enum Event {
         number: u64,
         result: EntryResult,
     },
+    /// An entry of puts that this node proposed was applied.
+    PutsApplied {
+        group: u32,
+        index: u64,
+        summary: PutSummary,
+    },
+    /// The answers to puts that this node submitted.
+    PutAnswers {
+        group: u32,
+        answers: Bytes,
+    },
     /// An entry that the host wrote was not appended, or its outcome is unknown.
     EntryFailed {
         group: u32,
@@ -229,6 +240,8 @@ impl Event {
             Event::MemberWanted { descriptor, .. } => 16 + descriptor.len(),
             Event::ResultsWanted { entry, .. } => 28 + entry.len(),
             Event::Results { results, .. } => 16 + results.len(),
+            Event::PutsApplied { summary, .. } => 32 + summary.keys.len(),
+            Event::PutAnswers { answers, .. } => 16 + answers.len(),
             Event::Run { entry, .. } => 36 + entry.len(),
             Event::EntryApplied { result, .. } => 40 + result.encoded.len(),
             Event::Call { body, .. } => 44 + body.len(),
@@ -260,12 +273,14 @@ impl Event {
             | Event::Run { group, .. }
             | Event::EntryApplied { group, .. }
             | Event::EntryFailed { group, .. }
+            | Event::PutsApplied { group, .. }
             | Event::SnapshotMayContinue { group, .. } => Some(*group),
             Event::CommandsRefused { .. }
             | Event::StorageFailed { .. }
             | Event::LogLine { .. }
             | Event::MemberWanted { .. }
             | Event::Results { .. }
+            | Event::PutAnswers { .. }
             | Event::Call { .. }
             | Event::PeerChanged { .. }
             | Event::StreamRefused { .. }
@@ -294,6 +309,8 @@ impl Event {
             Event::ResultsWanted { .. } => event_type::RESULTS_WANTED,
             Event::Results { .. } => event_type::RESULTS,
             Event::Run { .. } => event_type::RUN,
+            Event::PutsApplied { .. } => event_type::PUTS_APPLIED,
+            Event::PutAnswers { .. } => event_type::PUT_ANSWERS,
             Event::EntryApplied { .. } => event_type::ENTRY_APPLIED,
             Event::EntryFailed { .. } => event_type::ENTRY_FAILED,
             Event::MemberRemoved { .. } => event_type::MEMBER_REMOVED,
@@ -311,6 +328,7 @@ impl Event {
             Event::CommandsRefused { group, .. }
             | Event::MemberWanted { group, .. }
             | Event::Results { group, .. }
+            | Event::PutAnswers { group, .. }
             | Event::MemberRemoved { group }
             | Event::GroupStopped { group } => *group,
             other => other.state_of().unwrap_or(0),
@@ -350,13 +368,11 @@ impl Event {
                 writer.bytes(entry);
             }
             Event::Results { results: bytes, .. }
+            | Event::PutAnswers { answers: bytes, .. }
             | Event::SnapshotChunk { chunk: bytes, .. }
             | Event::MemberWanted {
                 descriptor: bytes, ..
-            } => {
-                writer.word(bytes.len() as u32);
-                writer.bytes(bytes);
-            }
+            } => write_sized(&mut writer, bytes),
             Event::CommandsRefused {
                 reason,
                 leader,
@@ -368,11 +384,12 @@ impl Event {
                 writer.word(requests.len() as u32);
                 writer.number(*leader);
                 requests.iter().for_each(|request| writer.number(*request));
-                requests
-                    .iter()
-                    .for_each(|_| writer.word(u32::from(*unknown)));
+                (0..requests.len()).for_each(|_| writer.word(u32::from(*unknown)));
             }
-            Event::Run { .. } | Event::EntryApplied { .. } | Event::EntryFailed { .. } => {
+            Event::Run { .. }
+            | Event::EntryApplied { .. }
+            | Event::EntryFailed { .. }
+            | Event::PutsApplied { .. } => {
                 write_shard_event(self, &mut writer);
             }
             Event::Call { .. } | Event::PeerChanged { .. } | Event::StreamRefused { .. } => {
@@ -393,8 +410,12 @@ impl Event {
 
 fn write_text(writer: &mut EventWriter<'_>, kind: u32, text: &str) {
     writer.word(kind);
-    writer.word(text.len() as u32);
-    writer.bytes(text.as_bytes());
+    write_sized(writer, text.as_bytes());
+}
+
+fn write_sized(writer: &mut EventWriter<'_>, bytes: &[u8]) {
+    writer.word(bytes.len() as u32);
+    writer.bytes(bytes);
 }
 
 fn write_shard_event(event: &Event, writer: &mut EventWriter<'_>) {
@@ -411,6 +432,12 @@ fn write_shard_event(event: &Event, writer: &mut EventWriter<'_>) {
             writer.word(u32::from(*results));
             writer.word(entry.len() as u32);
             writer.bytes(entry);
+        }
+        Event::PutsApplied { index, summary, .. } => {
+            writer.number(*index);
+            writer.word(summary.bytes);
+            writer.word(summary.local);
+            write_sized(writer, &summary.keys);
         }
         Event::EntryApplied { number, result, .. } => {
             writer.number(*number);

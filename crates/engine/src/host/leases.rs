@@ -326,6 +326,12 @@ impl Lease {
         }
     }
 
+    /// Whether this node leads, its host knows that, and no transfer of leadership has begun.
+    pub(crate) fn is_ready(&self) -> bool {
+        let state = self.state.lock();
+        matches!(state.role, Role::Leading(_)) && state.ready && state.transferee.is_none()
+    }
+
     /// Records that the host has applied all entries committed before `term`.
     pub(crate) fn host_ready(&self, term: u64) {
         let mut state = self.state.lock();

@@ -113,9 +113,7 @@ async fn propose(
     wake_group(group).await;
     if replica.shard.is_some() {
         let stored = stamp(body, &replica.stamper);
-        let outcome = shared
-            .proposer
-            .request_execution(group.id, &stored, results);
+        let outcome = shared.proposer.request_execution(group, stored, results);
         drop(turn);
         // The sender gives up on a leader change. Do the same, or a stalled host would tie up RPC
         // slots.

@@ -112,7 +112,7 @@ fn read_keys(
     put: impl Fn(&Replica, u64, Option<&Record>, &mut Vec<u8>) -> Option<()>,
 ) -> Option<Bytes> {
     let mut response = Vec::with_capacity(256);
-    let clock_offset_ms = shared.test_clock_offset_ms.load(Ordering::Relaxed);
+    let clock_offset_ms = shared.proposer.test_clock_offset_ms.load(Ordering::Relaxed);
     for _ in 0..KEYS_MAX {
         if request.is_empty() {
             break;

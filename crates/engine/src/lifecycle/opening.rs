@@ -234,7 +234,8 @@ async fn open_held(
         guarded_until,
     }));
     let flight = shared.proposer.flights.take(id);
-    let group = Arc::new(Group::new(replica, flight));
+    let bugs = shared.options.world.injected_bugs();
+    let group = Arc::new(Group::new(replica, flight, bugs));
     group.replica.listen(GroupListener::new(shared, &group));
     // From here on, host replies and engine shutdown can find the group.
     shared.insert(Destination::Local(group.clone()))?;

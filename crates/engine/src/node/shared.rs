@@ -85,8 +85,6 @@ pub(crate) struct Shared {
     pub(crate) results: PendingReplies<Bytes>,
     pub(crate) calls: Arc<PendingCalls>,
     pub(crate) cluster: AtomicU64,
-    /// How far a test has advanced the host's clock.
-    pub(crate) test_clock_offset_ms: AtomicU64,
     pub(crate) lost: LostNodes,
     pub(crate) gone: RemovedGroups,
     pub(crate) addresses: Arc<AddressBook>,
@@ -120,7 +118,8 @@ impl Shared {
         let counters = Arc::new(Counters::default());
         let (links, excluded) = Links::new();
         let links = Arc::new(links);
-        let proposer = Proposer::new(events.clone(), counters.clone(), links.clone());
+        let bugs = options.world.injected_bugs();
+        let proposer = Proposer::new(events.clone(), counters.clone(), links.clone(), bugs);
         let proposer = Arc::new(proposer);
         runtime.spawn(proposer.clone().run().with_subscriber(log.clone()));
         let election_timeout = Duration::from_millis(options.election_timeout_ms);
@@ -140,7 +139,6 @@ impl Shared {
             repairs,
             ephemeral: OnceLock::new(),
             cluster: AtomicU64::new(identity.cluster),
-            test_clock_offset_ms: AtomicU64::new(0),
             lost: LostNodes::new(identity.lost.clone()),
             gone: RemovedGroups::new(identity.existing.clone()),
             submission: submission(&identity, &proposer, &counters, &options),

@@ -221,7 +221,7 @@ impl StateMachine {
     }
 
     /// Applies entries on a blocking thread, stopping after one that fails or fills memory.
-    /// `is_own` skips read-ahead, because the local host has just read the keys.
+    /// `is_own` skips read-ahead, because the local host has just read the keys, except for puts.
     async fn apply_blocking(
         &self,
         commands: Vec<(u64, Bytes)>,
@@ -236,7 +236,8 @@ impl StateMachine {
             let Some(shard) = &replica.shard else {
                 return outcomes;
             };
-            if !is_own {
+            let has_puts = |(_, entry): &(u64, Bytes)| raft_kv_state::Entry::has_puts(entry);
+            if !is_own || commands.iter().any(has_puts) {
                 shard.read_ahead(commands.iter().map(|(_, entry)| &entry[..]));
             }
             for (index, entry) in commands {

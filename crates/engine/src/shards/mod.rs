@@ -28,7 +28,7 @@ use checksums::Checksums;
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, CopyBatch, ENTRY_FORMAT, EntryError, ExpiryBatch, ExpiryLimits, HandoffSize,
+    Answer, CopyBatch, ENTRY_FORMAT, Effect, EntryError, ExpiryBatch, ExpiryLimits, HandoffSize,
     HookEventQuery, HookEvents, IdempotencyLookup, ListPage, ListQuery, Origin, OwnedRecords,
     Shard, Snapshot, SnapshotLoader, Unreadable,
 };
@@ -113,6 +113,8 @@ pub(crate) struct EntryResult {
     pub(crate) now_ms: u64,
     /// The encoded [`ApplyResult`](raft_kv_state::ApplyResult).
     pub(crate) encoded: Vec<u8>,
+    /// The effect of each section. Empty if the state already included the entry, or is lost.
+    pub(crate) effects: Vec<Effect>,
 }
 
 impl NativeShard {
@@ -175,16 +177,17 @@ impl NativeShard {
         entry: &[u8],
     ) -> Result<EntryResult, EntryError> {
         let since = state.shard.changes();
-        let result = |now_ms, encoded| EntryResult {
+        let result = |now_ms, encoded, effects| EntryResult {
             index,
             since,
             now_ms,
             encoded,
+            effects,
         };
         // The rebuilt state already includes the entry, or the state is lost.
         if index <= state.applied || !self.is_loaded() {
             state.applied = state.applied.max(index);
-            return Ok(result(0, Vec::new()));
+            return Ok(result(0, Vec::new(), Vec::new()));
         }
         let share = self.memory.feed_share();
         let applied = self.feed.apply(&mut state.shard, index, entry, share)?;
@@ -198,7 +201,7 @@ impl NativeShard {
         self.publish_state(&mut state);
         let now_ms = state.shard.now_ms();
         drop(state);
-        Ok(result(now_ms, applied.encode()))
+        Ok(result(now_ms, applied.encode(), applied.effects))
     }
 
     /// Whether the state is loaded and readable.

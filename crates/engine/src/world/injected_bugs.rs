@@ -22,6 +22,25 @@ pub struct InjectedBugs {
     pub grants_to_laggards: bool,
     /// Read leases work without this guard.
     pub missing_guard: Option<ReadLeaseGuard>,
+    /// Some rounds of puts never reach the log, as when a leader's lease lapses. This must be safe.
+    pub loses_rounds: bool,
+    /// Puts work without this guard.
+    pub missing_put_guard: Option<PutGuard>,
+}
+
+/// The safety mechanisms of puts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PutGuard {
+    /// An entry is taken only after its sender's previous one.
+    Predecessor,
+    /// A put goes to the host if an unacknowledged command on its key went there.
+    BehindHost,
+    /// A command waits for its sender's unfinished puts on its key.
+    BehindRound,
+    /// The commands that follow a failed round are refused.
+    FailedRound,
+    /// The leader's host learns of a round's index before any caller is answered.
+    Announcement,
 }
 
 /// The safety mechanisms of read leases.
@@ -75,5 +94,10 @@ impl InjectedBugs {
     /// Whether a guard is in effect.
     pub(crate) fn has(self, guard: ReadLeaseGuard) -> bool {
         self.missing_guard != Some(guard)
+    }
+
+    /// Whether a guard of puts is in effect.
+    pub(crate) fn has_for_puts(self, guard: PutGuard) -> bool {
+        self.missing_put_guard != Some(guard)
     }
 }

@@ -9,6 +9,7 @@ mod linearizable;
 mod log_matching;
 mod order;
 mod pre_vote;
+mod registers;
 mod replicas_equal;
 mod state_machine_safety;
 
@@ -50,6 +51,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<acknowledged::Acknowledged>::default(),
         Box::<call_order::CallOrder>::default(),
         Box::<linearizable::Linearizable>::default(),
+        Box::<registers::Registers>::default(),
         Box::<horizon::Horizon>::default(),
         Box::<pre_vote::PreVote>::default(),
     ]

@@ -71,7 +71,10 @@ impl Reader<'_> {
                 if kind != 0 {
                     return Some(Answer::Cancelled);
                 }
-                Some(Answer::Known(u64::from_le_bytes(result.try_into().ok()?)))
+                // The result of a put is one byte.
+                Some(Answer::Known(
+                    result.try_into().map_or(0, u64::from_le_bytes),
+                ))
             }
             // Ranges never move here, so the verdicts for range transfers cannot occur.
             2 | 5 => Some(Answer::SendAgain),

@@ -12,6 +12,7 @@ use crate::calls::Answer;
 use crate::facts::Fact;
 use crate::machine::{CANCELLED, Op, frame};
 use crate::native::key_queues::PendingCommand;
+use crate::native::registers::{describe, is_register};
 use crate::native::route_to;
 use crate::process::Process;
 
@@ -39,7 +40,8 @@ pub fn command(process: &Arc<Process>, request: u64, op: Op, target: (u32, u32),
     if !is_waiting {
         send(process, target, &[(request, pending)]);
     }
-    if op.is_multiple_of(TIMEOUT_EVERY) {
+    // A write that has timed out may take effect late, which a register cannot show.
+    if op.is_multiple_of(TIMEOUT_EVERY) && !is_register(target.1) {
         let process = process.clone();
         drop(tokio::spawn(async move {
             sleep(Duration::from_millis(op * 37 % 3_000)).await;
@@ -56,8 +58,11 @@ pub fn answered(process: &Arc<Process>, request: u64, position: Option<u64>) {
     let Some((op, target)) = complete(process, request, Answer::Acknowledged) else {
         return;
     };
-    let position = Some(position as usize);
-    process.record(Fact::Acknowledged { op, position });
+    let ((group, key), position) = (target, Some(position as usize));
+    process.record(match is_register(key) {
+        true => Fact::RegisterWritten { group, key, op },
+        false => Fact::Acknowledged { op, position },
+    });
     process.note(format_args!("command {op} is acknowledged"));
     send_next(process, target);
 }
@@ -140,7 +145,8 @@ fn send(process: &Arc<Process>, (group, key): (u32, u32), commands: &[(u64, Pend
     let is_retry = |it: &PendingCommand| it.refusals > 0 || it.unknown;
     let frame = |request: u64, op, is_retry, padding| {
         let number = (request - settled) as u32;
-        frame(route_to(group), number, (key, is_retry), op, padding)
+        let record = frame(route_to(group), number, (key, is_retry), op, padding);
+        describe(record, key, op)
     };
     let sent = commands
         .iter()

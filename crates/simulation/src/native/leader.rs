@@ -20,6 +20,7 @@ use crate::native::apply_result::{Answer, ApplyResult};
 use crate::native::callers;
 use crate::native::expiry::{self, TtlMutations};
 use crate::native::leader_state::{Call, CommandBatch, KeyBatch, Leader, Role, Sender, Ticket};
+use crate::native::registers::is_register;
 use crate::process::Process;
 
 /// Intervals, in entries, for requesting checksums and for writing whole values instead of chunks.
@@ -97,6 +98,8 @@ impl Leader {
 
     fn lead(&mut self, process: &Arc<Process>) {
         self.role = Role::Leader;
+        self.registers.clear();
+        let _ = process.engine.allow_puts(self.group, true);
         for run in std::mem::take(&mut self.early) {
             self.accept_batch(process, run);
         }
@@ -249,6 +252,7 @@ impl Leader {
             let message = format!("group {}: malformed apply result", self.group);
             return process.record(Fact::Violation { message });
         };
+        self.registers.clear();
         if let Some(index) = result.checked {
             compare(process, self.group, index);
         }
@@ -341,6 +345,8 @@ impl Leader {
 
 impl KeyBatch {
     fn run(process: &Process, group: u32, key: u32, calls: Vec<Call>, is_whole: bool) -> KeyBatch {
+        let replaces = is_register(key);
+        let is_whole = is_whole || replaces;
         let key = key.to_le_bytes();
         let record = process.engine.find_record(group, &key).ok().flatten();
         let mut value = Vec::new();
@@ -358,6 +364,9 @@ impl KeyBatch {
             if op == CANCELLED {
                 positions.push(None);
                 continue;
+            }
+            if replaces {
+                value.clear();
             }
             if is_whole {
                 value.extend(op.to_le_bytes());

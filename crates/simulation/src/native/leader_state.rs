@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::machine::Command;
+use crate::machine::{Command, Op};
 
 /// The commands that the engine delivers under one ticket.
 pub struct CommandBatch {
@@ -80,6 +80,8 @@ pub struct Leader {
     /// Mutations in flight, by proposal number.
     pub written: BTreeMap<u64, Vec<KeyBatch>>,
     pub entries: u64,
+    /// The cached values of registers.
+    pub registers: BTreeMap<u32, Op>,
 }
 
 impl Leader {

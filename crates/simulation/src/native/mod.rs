@@ -10,6 +10,8 @@ pub mod leader;
 pub mod leader_state;
 pub mod local_read_state;
 pub mod local_reads;
+pub mod puts;
+pub mod registers;
 
 use bytes::Bytes;
 use raft_kv_engine::Engine;
@@ -74,7 +76,8 @@ pub fn state(engine: &Engine, group: u32) -> Option<Machine> {
     owned.page(usize::MAX, take).ok()?;
     let client_records = records
         .into_iter()
-        .filter(|record| !is_shadow_key(read_u32(&record.key, 0)));
+        .filter(|record| !is_shadow_key(read_u32(&record.key, 0)))
+        .filter(|record| !registers::is_register(read_u32(&record.key, 0)));
     let keys = client_records.map(|record| (read_u32(&record.key, 0), list_of(&record.value)));
     Some(Machine {
         index: 0,

@@ -5,6 +5,7 @@ mod commands;
 mod ids;
 mod mutation;
 mod outcome;
+mod put;
 mod stamps;
 mod step;
 mod transaction;
@@ -16,6 +17,7 @@ pub use ids::{HandedOffSegment, NewIds};
 pub use mutation::{CHAINED_BASE, Change, Command, Mutation};
 pub(crate) use mutation::{check_key, check_request};
 pub use outcome::Outcome;
+pub use put::Put;
 pub use stamps::{EvictionMarks, Fence, SessionFence, StampRange};
 pub use step::{Call, Certificate, RetainedRequest, Step, Transfer};
 pub(crate) use step::{put_range, read_range};
@@ -101,6 +103,8 @@ pub struct SessionMark {
 pub enum Section<'a> {
     /// The effect of a batch of commands on one key.
     Mutation(Mutation<'a>),
+    /// A write that the replicas evaluate themselves.
+    Put(Put<'a>),
     /// A command that has not been executed.
     Call(Call<'a>),
     /// A step of a range transfer.
@@ -194,6 +198,12 @@ impl<'a> Entry<'a> {
         Self::raw_sections(bytes).any(|(kind, _)| kind == INDEX_KEYS)
     }
 
+    /// Whether an encoded entry has a [`Section::Put`].
+    #[must_use]
+    pub fn has_puts(bytes: &'a [u8]) -> bool {
+        Self::raw_sections(bytes).any(|(kind, _)| kind == put::PUT)
+    }
+
     /// The kind and content of each section, as far as the entry can be read.
     fn raw_sections(bytes: &'a [u8]) -> impl Iterator<Item = (u64, &'a [u8])> {
         let mut reader = Self::read_header(bytes).map_or(Reader::new(&[]), |(_, reader)| reader);
@@ -211,7 +221,11 @@ impl<'a> Entry<'a> {
                 return false;
             };
             match kind {
-                mutation::SET | mutation::DELETE | mutation::EXPIRE | mutation::PATCH => {
+                mutation::SET
+                | mutation::DELETE
+                | mutation::EXPIRE
+                | mutation::PATCH
+                | put::PUT => {
                     let Ok(key) = Reader::new(content).bytes() else {
                         return false;
                     };
@@ -326,6 +340,10 @@ impl<'a> Section<'a> {
                 mutation.put(out);
                 mutation.kind()
             }
+            Self::Put(put) => {
+                put.put(out);
+                put::PUT
+            }
             Self::Call(call) => {
                 call.put(out);
                 step::CALL
@@ -366,6 +384,7 @@ impl<'a> Section<'a> {
     /// Decodes any section except a mutation. Returns `None` for a skippable unknown kind.
     fn read(kind: u64, mut content: Reader<'a>) -> Result<Option<Self>, EntryError> {
         let section = match kind {
+            put::PUT => Self::Put(Put::read(&mut content)?),
             step::CALL => Self::Call(Call::read(&mut content)?),
             transaction::PREPARE
             | transaction::DECIDE
@@ -468,6 +487,10 @@ impl<'a> Validator<'a> {
                     "a hook section must follow a mutation with at most one command",
                 )),
             },
+            Section::Put(put) => {
+                (self.key, self.may_hook) = (None, false);
+                put.check(self.sessions)
+            }
             Section::Call(call) => {
                 check_key(call.key)?;
                 check_request(call.request)?;

@@ -14,6 +14,7 @@ mod listing;
 mod mutations;
 mod owned;
 mod parking;
+mod puts;
 mod read_ahead;
 mod selection;
 mod status;
@@ -166,6 +167,7 @@ impl Shard {
                     };
                     applier.apply(at, mutation, hook)
                 }
+                Section::Put(put) => applier.put(at, put),
                 Section::Hook { .. } | Section::Fragment { .. } | Section::Stamps(_) => {
                     Effect::Accepted
                 }

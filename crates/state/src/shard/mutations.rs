@@ -2,8 +2,10 @@
 
 use raft_kv_routing::KeyHash;
 
+use crate::amount::Amount;
 use crate::entry::{
-    CHAINED_BASE, Change, Command, Entry, Mutation, NewIds, Origin, Section, Write,
+    CHAINED_BASE, Change, Command, Commands, Entry, Mutation, NewIds, Origin, Outcome, Put,
+    Section, Write,
 };
 use crate::guards::{Guard, is_enabled};
 use crate::limits::PREFETCH_KEYS;
@@ -11,6 +13,7 @@ use crate::small_bytes::SmallBytes;
 use crate::table::{Record, Value};
 
 use super::hook_event::BeforeImage;
+use super::puts::Evaluation;
 use super::{Answer, Effect, KeyChange, Shard};
 
 /// Each session's highest request number so far in the current chain of mutations.
@@ -79,8 +82,9 @@ impl<'a> MutationApplier<'a> {
     pub(super) fn prefetch(&mut self, from: usize) {
         let sections = &self.entry.sections[from..];
         for (hash, section) in self.hashes.iter_mut().zip(sections) {
-            if let Section::Mutation(mutation) = section {
-                *hash = self.shard.hasher.hash(mutation.key);
+            if let Section::Mutation(Mutation { key, .. }) | Section::Put(Put { key, .. }) = section
+            {
+                *hash = self.shard.hasher.hash(key);
             }
         }
         if sections.len() > 1 {
@@ -138,6 +142,47 @@ impl<'a> MutationApplier<'a> {
                 .expect_retry(self.origin(command), hash.hash);
         }
         Effect::Refused(answers)
+    }
+
+    /// Applies the put in section `at`. It counts as accepted only if its result is `true`. The
+    /// answer `RunAgain` means that the host has to execute it.
+    pub(super) fn put(&mut self, at: usize, put: &Put<'_>) -> Effect {
+        let hash = self.hashes[at % PREFETCH_KEYS];
+        let mut command = Command {
+            session: put.session,
+            request: put.request,
+            outcome: Outcome::Value(&[]),
+        };
+        self.was_accepted = false;
+        let refusal = self.refusal(&command, hash, None);
+        let is_locked = self.shard.intents.is_locked(put.key) && is_enabled(Guard::Locked);
+        let stored = self.shard.table.get(hash, put.key);
+        let evaluation = Evaluation::of(put, stored, self.shard.now_ms);
+        let Some(evaluation) = evaluation.filter(|_| refusal.is_none() && !is_locked) else {
+            let origin = self.origin(&command);
+            self.shard.sessions.expect_retry(origin, hash.hash);
+            return Effect::Refused(vec![refusal.unwrap_or(Answer::RunAgain)]);
+        };
+        command.outcome = Outcome::Value(evaluation.encoded_result());
+        let mutation = |change, load, commands| Mutation {
+            key: put.key,
+            base: 0,
+            load,
+            change,
+            commands,
+        };
+        let written = mutation(evaluation.change, Amount::ONE, Commands::from(command));
+        let old = reused_parts(&written, stored);
+        if evaluation.is_expired {
+            let expiry = mutation(Change::Expire, Amount::ZERO, Commands::default());
+            self.change_key(&expiry, hash, None);
+        }
+        self.record_results(&written, hash);
+        self.change_key(&written, hash, old);
+        match evaluation.result {
+            true => Effect::Accepted,
+            false => Effect::Refused(vec![Answer::Known(command.outcome.map(Into::into))]),
+        }
     }
 
     /// Applies a section of ids, which shares the fate of the previous mutation.

@@ -28,6 +28,9 @@ impl Shard {
                 Section::Mutation(mutation) if keys.len() < PRELOAD_KEYS_MAX => {
                     keys.push((self.hasher.hash(mutation.key), mutation.key));
                 }
+                Section::Put(put) if keys.len() < PRELOAD_KEYS_MAX => {
+                    keys.push((self.hasher.hash(put.key), put.key));
+                }
                 Section::Transaction(step) => {
                     let writes = intents.writes_of(step).validated().into_iter();
                     keys.extend(writes.map(|(it, _)| (self.hasher.hash(it.key), it.key)));
@@ -46,14 +49,15 @@ impl Shard {
     /// Starts [read-ahead](Lookup::read_ahead) for the keys of upcoming entries.
     pub fn read_ahead<'a>(&self, entries: impl Iterator<Item = &'a [u8]>) -> Vec<Lookup<'a>> {
         let sections = entries.flat_map(Entry::decode).flat_map(|it| it.sections);
-        let mutations = sections.flat_map(|section| {
-            let (mutation, writes) = match section {
-                Section::Mutation(mutation) => (Some(mutation), Vec::new()),
+        let keys = sections.flat_map(|section| {
+            let (key, writes) = match section {
+                Section::Mutation(mutation) => (Some(mutation.key), Vec::new()),
+                Section::Put(put) => (Some(put.key), Vec::new()),
                 Section::Transaction(step) => (None, step.writes().validated()),
                 _ => (None, Vec::new()),
             };
-            writes.into_iter().map(|(it, _)| it).chain(mutation)
+            writes.into_iter().map(|(it, _)| it.key).chain(key)
         });
-        Lookup::read_ahead(mutations.map(|mutation| self.seek(mutation.key)))
+        Lookup::read_ahead(keys.map(|key| self.seek(key)))
     }
 }

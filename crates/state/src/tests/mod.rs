@@ -18,6 +18,7 @@ mod listing;
 mod model;
 mod ordered_keys;
 mod pages;
+mod puts;
 mod read_ahead;
 mod sessions;
 mod snapshots;

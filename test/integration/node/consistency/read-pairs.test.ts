@@ -77,34 +77,44 @@ function blockUntilChanged(node: TestNode, shard: string, before: number): void 
 }
 
 /** Creates a key that a node's engine has, while the leader's cache still says that it is absent. */
-async function createUnnoticed(node: TestNode, key: string): Promise<{ done: Promise<void> }> {
+async function createUnnoticed(
+  node: TestNode,
+  key: string,
+  by: Write,
+): Promise<{ done: Promise<unknown> }> {
   const leader = storeOn("leader");
+  const shard = replicaOf(nodes.leader, "s_0").machine as NativeShard;
+  if (by === "put") await expect.poll(() => shard.takesPuts).toBe(true);
   await leader.get(key);
   const { changes } = replicaOf(nodes.leader, "s_0");
-  const done = leader.set(key, 1);
+  const done = by === "put" ? leader.set(key, 1) : leader.increment(key);
   void leader.get(key);
   await propose();
+  coreOf(nodes.leader).client.flush();
   blockUntilChanged(node, "s_0", changes);
   return { done };
 }
 
 const ROLES = ["leader", "follower"] as const;
-const FIRSTS = ROLES.flatMap((role) => Object.keys(PATHS).map((name) => [name, role] as const));
+const WRITES = ["command", "put"] as const;
+type Write = (typeof WRITES)[number];
+const CASES = ROLES.flatMap((role) => WRITES.map((by) => [role, by] as const));
+const FIRSTS = CASES.flatMap((it) => Object.keys(PATHS).map((name) => [name, ...it] as const));
 
-it.each(FIRSTS)("no path misses what %s on the %s has shown", async (name, role) => {
+it.each(FIRSTS)("no path misses what %s on the %s has shown of a %s", async (name, role, by) => {
   const key = `key ${++written}`;
-  const { done } = await createUnnoticed(nodes[role], key);
+  const { done } = await createUnnoticed(nodes[role], key, by);
   const shows = () => (PATHS[name] as Path)(storeOn(role), key);
   expect((await shows()) || (await done.then(shows))).toBe(true);
   expect(await pathsThatMiss(key)).toEqual([]);
   await done;
 });
 
-it.each(ROLES)("no path misses a change that a watch on the %s has shown", async (role) => {
+it.each(CASES)("no path misses what a watch on the %s has shown of a %s", async (role, by) => {
   const key = `key ${++written}`;
   const earlier = storeOn(role).watch({ keys: [key, "old"], present: true });
   for await (const _old of earlier) break;
-  const { done } = await createUnnoticed(nodes[role], key);
+  const { done } = await createUnnoticed(nodes[role], key, by);
   for await (const _change of storeOn(role).watch({ keys: [key], from: earlier.token })) {
     expect(await pathsThatMiss(key)).toEqual([]);
     break;
@@ -152,7 +162,8 @@ type Renewal = (store: Store, key: string) => Promise<unknown>;
 
 const RENEWALS: Record<string, Renewal> = {
   "a new TTL": (store, key) => store.expire(key, HOUR_MS),
-  "a rewrite": (store, key) => store.set(key, 2),
+  // The id keeps it from being a put, which the host does not propose.
+  "a rewrite": (store, key) => store.set(key, 2, { id: key }),
   "a transaction": (store, key) => store.atomic().set(key, 2).commit(),
 };
 

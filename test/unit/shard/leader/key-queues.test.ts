@@ -39,6 +39,7 @@ function createQueues(written: string[], results: string[], crowd = new Proposal
   const key = new CachedKey(shard, "key", keyIdentity("key"), 0, 0, 0);
   const workedOff = vi.fn();
   const lines: KeyQueues = new KeyQueues({
+    conflicted: ignore,
     engine: {
       findRecord: () => null,
       tryFindRecord: () => null,

@@ -39,6 +39,7 @@ import {
 } from "../../protocol/transaction-messages.ts";
 import type { TransactionPeers } from "../shard-context.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
+import type { PutGate } from "../write/put-gate.ts";
 import { CommitRecords } from "./commit-records.ts";
 import { type Evaluation, Evaluator, type EvaluatorContext } from "./evaluation.ts";
 import { INHERITED_RECOVERY_DELAY_MS, type Intent, Intents, RECOVERY_DELAY_MS } from "./intents.ts";
@@ -69,6 +70,7 @@ export interface ShardTransactionsContext extends EvaluatorContext {
   readonly engine: Pick<NativeEngine, "describeTransactions">;
   readonly keys: KeyCache;
   readonly bulk: BulkOperations;
+  readonly puts: Pick<PutGate, "excludes">;
   readonly peers: TransactionPeers;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
   hashOf(encoded: Uint8Array): KeyHash | null;
@@ -157,6 +159,11 @@ export class ShardTransactions {
     let lockedKeys = 0;
     for (const { hold } of this.intents.all()) lockedKeys += hold.keys.length;
     return { lockedKeys, oldestLockMs: now - (this.intents.oldest ?? now) };
+  }
+
+  /** Whether no request is unanswered and no key is held. */
+  get isIdle(): boolean {
+    return this.pending.size === 0 && this.context.queues.held.size === 0;
   }
 
   /** Serves a valid request. For a keyed one, the caller must have confirmed leadership. */
@@ -324,7 +331,8 @@ export class ShardTransactions {
 
   /** A bulk operation goes first, unless it is waiting for this request's reservation. */
   private enqueue(pending: PendingRequest): void {
-    const { bulk } = this.context;
+    const { bulk, puts } = this.context;
+    if (!puts.excludes(() => this.later(() => this.enqueue(pending)))) return;
     const isAwaited =
       pending.reservation !== undefined && this.reservations.has(pending.reservation);
     if (bulk.isBlocking && !isAwaited) bulk.hold(() => this.claim(pending));

@@ -13,6 +13,7 @@ import type { SelectedReply, ShardReply } from "../../protocol/requests.ts";
 import type { HashRange } from "../../protocol/status.ts";
 import type { LocalSpool } from "../shard-context.ts";
 import type { KeyQueues } from "./key-queues.ts";
+import type { PutGate } from "./put-gate.ts";
 
 /** The dependencies of `BulkOperations`. */
 export interface BulkOperationsContext {
@@ -24,6 +25,7 @@ export interface BulkOperationsContext {
   readonly queues: KeyQueues;
   readonly keys: KeyCache;
   readonly spool: LocalSpool;
+  readonly puts: Pick<PutGate, "excludes">;
   module(): ValuePerKey;
   observer(): ShardObserver | null;
   /** The shard's time, in milliseconds since 1970. */

@@ -33,8 +33,8 @@ interface BulkOperation {
  *
  * The state machine accepts each mutation separately, and only the first carries the command.
  * Nothing is therefore proposed until all are certain to be accepted: the command is prechecked,
- * and no abandoned entry may be outstanding. Success is always confirmed through the log, because a
- * deposed leader would miss keys.
+ * and no put or abandoned entry may be outstanding. Success is always confirmed through the log,
+ * because a deposed leader would miss keys.
  */
 export class BulkOperations {
   private readonly context: BulkOperationsContext;
@@ -113,6 +113,7 @@ export class BulkOperations {
   /** Returns `false` if the operation must run again after the work that it has just started. */
   private run(operation: BulkOperation): boolean {
     const { call, command } = operation;
+    if (!this.context.puts.excludes()) return false;
     if (this.isInDoubt) {
       afterBarrier(this.context, call, () => {
         this.isInDoubt = false;

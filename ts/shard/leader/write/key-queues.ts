@@ -78,6 +78,8 @@ export interface KeyQueuesContext
   take(call: Call): void;
   /** Reports a commit while commands were being deferred. */
   madeProgress(): void;
+  /** Reports that commands must run or load again, because their key has changed meanwhile. */
+  conflicted(): void;
   /** Reports that a key has become idle. */
   becameIdle(key: CachedKey): void;
   /** Updates the cache weight of a key's value. */
@@ -131,6 +133,8 @@ export class KeyQueues {
   private batched: ControlSection[] = [];
   /** The keys that transactions hold. */
   readonly held: Set<CachedKey> = new Set();
+  /** The keys that a put has changed while they were being loaded. */
+  private readonly overtakenLoads = new Set<CachedKey>();
   readonly sessions: EntrySessions = new EntrySessions();
   readonly inFlight: InFlightEntries = new InFlightEntries();
   private readonly member: Proposer = { inFlight: this.inFlight, write: () => this.writeInTurn() };
@@ -155,7 +159,7 @@ export class KeyQueues {
     const found = (keys: readonly CachedKey[], committed: readonly Committed[]) => {
       this.deferred.begin();
       for (const [at, key] of keys.entries()) {
-        if (!key.isFresh && at < committed.length)
+        if (!this.overtakenLoads.delete(key) && !key.isFresh && at < committed.length)
           this.values.found(key, committed[at] as Committed);
         this.resumeKey(key, NO_CALLS);
       }
@@ -266,6 +270,19 @@ export class KeyQueues {
   private wait(key: CachedKey, call: Call): void {
     if (key.firedAlarm !== null) key.overtaken ??= { since: this.context.time.now, times: 0 };
     key.wait(call);
+  }
+
+  /**
+   * Drops what is cached of a key that a put may have changed. A batch stays, but takes no further
+   * commands: the shard accepts it only if it ran on the current version.
+   */
+  invalidate(key: CachedKey): void {
+    key.seal();
+    if (key.first === null) key.unload();
+    else key.former = null;
+    if (key.state !== "loading") return;
+    this.overtakenLoads.add(key);
+    this.context.conflicted();
   }
 
   /** Processes a due expiry or alarm, unless the key is busy. */
@@ -525,6 +542,7 @@ export class KeyQueues {
     this.sections = [];
     this.batched = [];
     this.held.clear();
+    this.overtakenLoads.clear();
     this.sessions.clear();
     this.idle = [];
     this.loader.clear();
@@ -574,6 +592,7 @@ export class KeyQueues {
     if (hasBadStamp && isTtlExtension(key))
       key.ttlExtension ??= { endsBefore: key.ends, ends: key.endsAfter };
     const again = settleRefused(key, answers, this.context.settled);
+    if (again.length > 0) this.context.conflicted();
     key.invalidate();
     this.resumeKey(key, again);
   }

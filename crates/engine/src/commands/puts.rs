@@ -1,0 +1,227 @@
+//! Takes a native shard's commands on its leader, proposes the puts among them and answers those.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use openraft::raft::ClientWriteResult;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::commands::forwarding::Outcome;
+use crate::commands::proposer::Proposer;
+use crate::entries::{
+    Arrival, Outlet, PutSummary, Round, RoundCounts, STORED_HEADER_BYTES, encode_answers,
+    encode_puts,
+};
+use crate::groups::{Destination, Group, Puts};
+use crate::host::Event;
+use crate::raft::{Applied, Callback, Commands, Raft, TypeConfig};
+use crate::shards::EntryResult;
+use crate::world::{PutGuard, busy_time, spawn};
+
+/// If a simulation loses rounds: how often, and how long until that is reported.
+const LOST_ROUND_EVERY_MS: u64 = 13;
+const LOST_ROUND_DELAY: Duration = Duration::from_millis(30);
+
+/// Carries out the sequencer's decisions for one group.
+struct GroupOutlet<'a> {
+    proposer: &'a Proposer,
+    group: &'a Group,
+}
+
+impl Outlet for GroupOutlet<'_> {
+    /// The host handles transfers. Its event queue must stay bounded while it is blocked.
+    fn accepts_puts(&self, arrival: &Arrival) -> bool {
+        let replica = &self.group.replica;
+        let Some(info) = replica.shard.as_ref().map(|shard| shard.info()) else {
+            return false;
+        };
+        let owned = info.start..info.end;
+        info.transfer.is_none()
+            && arrival.hashes.iter().all(|hash| owned.contains(hash))
+            && replica.lease.is_ready()
+            && !replica.events.is_full()
+    }
+
+    fn run(&self, arrival: Arrival, follows: u64) {
+        self.group.replica.events.push(Event::Run {
+            group: self.group.id,
+            ticket: arrival.ticket,
+            results: arrival.results,
+            follows,
+            entry: arrival.stored.slice(STORED_HEADER_BYTES..),
+        });
+    }
+
+    fn refuse(&self, arrival: Arrival) {
+        self.proposer.runs.give(arrival.ticket, Outcome::OutOfOrder);
+    }
+}
+
+impl Proposer {
+    /// Has commands executed, by the host or as puts. `results` is set if another node needs the
+    /// results.
+    pub(crate) fn request_execution(
+        &self,
+        group: &Arc<Group>,
+        stored: Bytes,
+        results: bool,
+    ) -> oneshot::Receiver<Outcome> {
+        let (ticket, outcome) = self.runs.open(group.id);
+        let arrival = Arrival::new(ticket, stored, results);
+        let outlet = GroupOutlet {
+            proposer: self,
+            group,
+        };
+        let mut puts = group.puts.lock();
+        puts.sequencer.admit(arrival, &outlet);
+        self.schedule_queued(group, &puts);
+        outcome
+    }
+
+    fn schedule_queued(&self, group: &Arc<Group>, puts: &Puts) {
+        if puts.sequencer.queued() > 0 {
+            self.list(&Destination::Local(group.clone()));
+            self.notify();
+        }
+    }
+
+    /// Proposes the group's rounds that are due.
+    pub(super) async fn propose_puts(self: &Arc<Self>, group: &Arc<Group>, raft: &Raft) {
+        let replica = &group.replica;
+        while let Some(round) = self.next_round(group) {
+            replica.quiescence.touch();
+            let offset_ms = self.test_clock_offset_ms.load(Ordering::Relaxed);
+            let now_ms = replica.stamper.time_with_offset_ms(offset_ms) as u64;
+            let sources = round.arrivals.iter().map(|it| (it.session, &it.stored[..]));
+            let encoded = encode_puts(replica.node, now_ms, sources);
+            let mut proposed = ProposedRound {
+                proposer: self.clone(),
+                group: group.clone(),
+                round,
+                since: Instant::now(),
+                summary: PutSummary::default(),
+                result: None,
+            };
+            let Ok((stored, summary)) = encoded else {
+                tracing::error!(group = group.id, "a round of puts cannot be encoded");
+                continue;
+            };
+            if self.injected_bugs.loses_rounds && now_ms.is_multiple_of(LOST_ROUND_EVERY_MS) {
+                spawn(sleep(LOST_ROUND_DELAY).map(|()| drop(proposed)));
+                continue;
+            }
+            proposed.summary = summary;
+            (replica.counters.entries_proposed).fetch_add(1, Ordering::Relaxed);
+            let callback = Callback::new(move |result| proposed.settle(result));
+            let written = raft.client_write_ff(Commands(stored), Some(callback));
+            if written.await.is_err() {
+                tracing::debug!(group = group.id, "proposed to a group that has stopped");
+            }
+        }
+    }
+
+    /// Takes a round, or makes sure that the group is scheduled when the next one is due.
+    fn next_round(self: &Arc<Self>, group: &Arc<Group>) -> Option<Round> {
+        let puts = &mut *group.puts.lock();
+        let queued = Some(puts.sequencer.queued()).filter(|it| *it > 0)?;
+        let now = Instant::now();
+        let held = puts.pacer.holds(now, queued, puts.sequencer.in_flight);
+        let Some(until) = held.filter(|_| !puts.sequencer.is_urgent()) else {
+            let round = puts.sequencer.take()?;
+            let entries = (group.replica.counters.entries_proposed).load(Ordering::Relaxed);
+            puts.pacer.measure(busy_time(), entries);
+            puts.pacer.proposed(now, round.puts);
+            return Some(round);
+        };
+        if puts.timer.is_none_or(|at| until < at) {
+            puts.timer = Some(until);
+            let (proposer, group) = (self.clone(), group.clone());
+            spawn(async move {
+                sleep_until(until).await;
+                let mut puts = group.puts.lock();
+                puts.timer.take_if(|at| *at == until);
+                proposer.schedule_queued(&group, &puts);
+            });
+        }
+        None
+    }
+}
+
+/// A round in the log. Dropping it answers its senders, with an unknown outcome unless it was
+/// applied.
+struct ProposedRound {
+    proposer: Arc<Proposer>,
+    group: Arc<Group>,
+    round: Round,
+    since: Instant,
+    summary: PutSummary,
+    result: Option<EntryResult>,
+}
+
+impl ProposedRound {
+    fn settle(mut self, result: ClientWriteResult<TypeConfig>) {
+        if let Ok(Applied::Native(result)) = result.map(|response| response.data) {
+            self.result = Some(result);
+        }
+    }
+
+    /// Makes the host drop its cached values before it serves another read. Must precede replies.
+    fn report(&mut self, index: u64) {
+        let replica = &self.group.replica;
+        if self
+            .proposer
+            .injected_bugs
+            .has_for_puts(PutGuard::Announcement)
+        {
+            replica.lease.announce_commit(index);
+        }
+        replica.events.push(Event::PutsApplied {
+            group: replica.id,
+            index,
+            summary: std::mem::take(&mut self.summary),
+        });
+    }
+}
+
+impl Drop for ProposedRound {
+    fn drop(&mut self) {
+        let (group, result) = (self.group.clone(), self.result.take());
+        let puts = &mut *group.puts.lock();
+        if let Some(result) = &result {
+            self.report(result.index);
+            puts.reported = result.index;
+        }
+        let Self {
+            proposer, round, ..
+        } = &*self;
+        // The first section holds the stamps. A state that was rebuilt meanwhile reports no effects.
+        let effects = result.as_ref().and_then(|it| it.effects.get(1..));
+        let mut effects = effects.map(<[_]>::iter);
+        for arrival in &round.arrivals {
+            let outcome = match &mut effects {
+                Some(effects) => Outcome::Puts(encode_answers(&arrival.stored, effects)),
+                None => Outcome::Unknown,
+            };
+            proposer.runs.give(arrival.ticket, outcome);
+        }
+        let outlet = GroupOutlet {
+            proposer,
+            group: &group,
+        };
+        puts.sequencer.end(round, effects.is_some(), &outlet);
+        if effects.is_some() {
+            let counts = RoundCounts {
+                answered: round.puts,
+                queued: puts.sequencer.queued(),
+                in_flight: puts.sequencer.in_flight,
+            };
+            let now = Instant::now();
+            puts.pacer.committed(now, now - self.since, counts);
+        }
+        proposer.schedule_queued(&group, puts);
+    }
+}

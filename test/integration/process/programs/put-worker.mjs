@@ -1,0 +1,17 @@
+/** A client in a worker thread. On a message, it writes and then stores 1 in the shared word. */
+import { parentPort, workerData } from "node:worker_threads";
+import { connect, openStore } from "raft-kv";
+
+const { seeds, name, done } = workerData;
+const client = await connect({ seeds, logger: null });
+const store = await openStore({ kv: client.kv, name });
+await store.set("warm", 0);
+parentPort.once("message", async () => {
+  await store.set("key", "new");
+  const results = [await store.setIfAbsent("key", "other"), await store.delete("warm")];
+  Atomics.store(done, 0, 1);
+  Atomics.notify(done, 0);
+  await client.close();
+  parentPort.postMessage(results);
+});
+parentPort.postMessage("ready");

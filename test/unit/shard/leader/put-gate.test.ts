@@ -1,0 +1,89 @@
+/** When a shard's leader allows puts, and how it becomes the only writer. */
+import { afterEach, beforeEach, expect, it, vi } from "vitest";
+import { PUT_PAUSE_MS, PutGate } from "../../../../ts/shard/leader/write/put-gate.ts";
+
+beforeEach(() => void vi.useFakeTimers());
+afterEach(() => void vi.useRealTimers());
+
+function createGate() {
+  const world = {
+    ...{ isAllowed: false, reported: 0, isEligible: true, isBusy: false },
+    ...{ isSupported: true, isEnabled: true, barriers: [] as (() => void)[] },
+  };
+  const gate = new PutGate({
+    engine: {
+      allowPuts: (_group, isAllowed) => {
+        world.isAllowed = isAllowed;
+        return world.reported;
+      },
+    },
+    group: 1,
+    features: {
+      isSupported: () => world.isSupported,
+      isEnabled: () => world.isEnabled,
+      require: async () => {
+        world.isEnabled = true;
+      },
+    },
+    isEligible: () => world.isEligible,
+    isBusy: () => world.isBusy,
+    barrier: (onApplied) => void world.barriers.push(onApplied),
+  });
+  return { gate, world };
+}
+
+it("enables the feature level with the first write after all members have it", async () => {
+  const { gate, world } = createGate();
+  world.isEnabled = world.isSupported = false;
+  gate.update();
+  gate.hostWrote();
+  await vi.runAllTimersAsync();
+  expect([world.isEnabled, world.isAllowed]).toEqual([false, false]);
+  world.isSupported = true;
+  gate.hostWrote();
+  await vi.runAllTimersAsync();
+  expect(world.isAllowed).toBe(true);
+});
+
+it("needs no barrier if the host has seen every put", () => {
+  const { gate, world } = createGate();
+  gate.update();
+  gate.applied(7);
+  world.reported = 7;
+  expect([gate.excludes(), world.isAllowed, world.barriers]).toEqual([true, false, []]);
+});
+
+it.each([8, Infinity])("waits for one barrier if the engine reports %d", (reported) => {
+  const { gate, world } = createGate();
+  gate.update();
+  gate.applied(7);
+  world.reported = reported;
+  const resumed = vi.fn();
+  expect([gate.excludes(resumed), gate.excludes(resumed)]).toEqual([false, false]);
+  vi.advanceTimersByTime(10 * PUT_PAUSE_MS);
+  expect([world.isAllowed, world.barriers.length]).toEqual([false, 1]);
+  world.barriers[0]!();
+  expect([resumed.mock.calls.length, gate.excludes()]).toEqual([2, true]);
+});
+
+it("proposes another barrier if the first may have been lost", () => {
+  const { gate, world } = createGate();
+  gate.update();
+  world.reported = Infinity;
+  gate.excludes();
+  gate.reset();
+  expect([gate.excludes(), world.barriers.length]).toEqual([false, 2]);
+});
+
+it("stays closed during a transaction that began before puts were possible, and reopens by itself", () => {
+  const { gate, world } = createGate();
+  [world.isEligible, world.isBusy] = [false, true];
+  expect(gate.excludes()).toBe(true);
+  world.isEligible = true;
+  gate.update();
+  vi.advanceTimersByTime(10 * PUT_PAUSE_MS);
+  expect(world.isAllowed).toBe(false);
+  world.isBusy = false;
+  vi.advanceTimersByTime(PUT_PAUSE_MS);
+  expect([world.isAllowed, vi.getTimerCount()]).toEqual([true, 0]);
+});

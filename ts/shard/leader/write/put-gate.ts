@@ -1,0 +1,132 @@
+/** Decides when a shard's engine may apply puts. docs/internals/puts.md has the design. */
+import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
+import type { IdSettings } from "./shard-ids.ts";
+
+/** The feature level from which the log may contain puts. */
+export const PUTS_LEVEL = 4;
+
+/** A pause ends after one whole interval in which nothing has needed it. */
+export const PUT_PAUSE_MS = 100;
+
+/** The dependencies of `PutGate`. */
+export interface PutGateContext {
+  readonly engine: Pick<NativeEngine, "allowPuts" | "isEnding">;
+  readonly group: number;
+  readonly features: IdSettings["features"];
+  /** Whether this node leads, the module has puts, and the host need not see each write. */
+  isEligible(): boolean;
+  /** Whether a transaction or a bulk operation is unfinished. */
+  isBusy(): boolean;
+  /** Proposes an empty entry, and calls back once it is applied. */
+  barrier(onApplied: () => void): void;
+}
+
+/**
+ * Allows puts while the host can do without seeing them. Transactions and bulk operations rely on
+ * being the only writer, so they pause puts and wait for those that the engine has taken. A command
+ * that a put has made run again pauses them too, so that it cannot starve. During a pause, the host
+ * executes puts like other commands.
+ */
+export class PutGate {
+  isOpen = false;
+  private readonly context: PutGateContext;
+  /** Whether the engine may have taken puts that this host has not seen applied. */
+  private mayHavePuts = false;
+  /** The index of the last entry of puts that it has seen. */
+  private seen = 0;
+  /** The callbacks that wait for a barrier, or `null` if none is in flight. */
+  private waiting: (() => void)[] | null = null;
+  /** Runs during a pause. */
+  private timer: NodeJS.Timeout | undefined;
+  private wasNeeded = false;
+  private isEnabling = false;
+
+  constructor(context: PutGateContext) {
+    this.context = context;
+  }
+
+  /** Tells the engine the current permission. Call it whenever eligibility may have changed. */
+  update(): void {
+    const { engine, group, features, isEligible, isBusy } = this.context;
+    const wasOpen = this.isOpen;
+    const mayOpen = this.timer === undefined && isEligible() && features.isEnabled(PUTS_LEVEL);
+    if (mayOpen && isBusy()) {
+      this.pause();
+      return;
+    }
+    this.isOpen = mayOpen;
+    this.mayHavePuts ||= this.isOpen;
+    // An open gate is repeated, because the engine forgets it when it reopens a group by itself.
+    if ((this.isOpen || wasOpen) && !engine.isEnding) engine.allowPuts(group, this.isOpen);
+  }
+
+  /** Reports a write through the host. The first one enables the feature level. */
+  hostWrote(): void {
+    const { features, isEligible } = this.context;
+    if (this.isOpen || this.isEnabling || this.timer !== undefined || !isEligible()) return;
+    if (features.isEnabled(PUTS_LEVEL)) this.update();
+    else if (features.isSupported(PUTS_LEVEL)) {
+      const ended = () => {
+        this.isEnabling = false;
+        this.update();
+      };
+      this.isEnabling = true;
+      features.require(PUTS_LEVEL).then(ended, ended);
+    }
+  }
+
+  /** Reports that the host has processed the entry of puts at this index. */
+  applied(index: number): void {
+    this.seen = index;
+  }
+
+  /** Starts or prolongs a pause. */
+  pause(): void {
+    this.wasNeeded = true;
+    if (this.timer !== undefined || !(this.mayHavePuts || this.context.isEligible())) return;
+    this.timer = setInterval(() => this.check(), PUT_PAUSE_MS).unref();
+    this.update();
+  }
+
+  /**
+   * Pauses puts. Returns whether the host has seen them all. If not, it proposes an entry, and calls
+   * `then` once that is applied.
+   */
+  excludes(then?: () => void): boolean {
+    const { engine, group, barrier } = this.context;
+    this.pause();
+    if (this.waiting === null) {
+      this.mayHavePuts &&= engine.allowPuts(group, false) > this.seen;
+      if (!this.mayHavePuts) return true;
+      const waiting: (() => void)[] = [];
+      this.waiting = waiting;
+      barrier(() => {
+        this.mayHavePuts = false;
+        this.waiting = null;
+        for (const callback of waiting) callback();
+      });
+    }
+    if (then !== undefined) this.waiting?.push(then);
+    return false;
+  }
+
+  /** Forgets the barrier after proposals may have been lost. */
+  reset(): void {
+    this.waiting = null;
+    this.update();
+  }
+
+  /** Stops the timer when the replica closes. */
+  close(): void {
+    clearInterval(this.timer);
+    this.timer = undefined;
+  }
+
+  private check(): void {
+    const { wasNeeded } = this;
+    this.wasNeeded = false;
+    if (wasNeeded || this.waiting !== null || this.context.isBusy()) return;
+    this.close();
+    this.update();
+  }
+}
