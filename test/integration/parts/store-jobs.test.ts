@@ -97,6 +97,20 @@ it("counts each job once while it moves from its transaction into the queue", as
   }
 });
 
+it("does not count a transaction's job whose id is taken", async () => {
+  await using store = await openStore({ dataDir: ":memory:" });
+  const mails = await openQueue<string>("mails", { kv: store.kv });
+  for (const round of range(1, 11)) {
+    const [taken, free] = [`taken-${round}`, `${round}`.padEnd(200, "語")];
+    await mails.add("first", { id: taken });
+    const operation = store.atomic();
+    for (const id of [taken, free, free]) operation.enqueue(mails, "later", { id });
+    await operation.commit();
+    expect((await mails.counts()).waiting).toBe(2 * round);
+  }
+  expect((await mails.list("waiting")).jobs).toHaveLength(20);
+});
+
 it("names the failed step, also among concurrent operations, and still equals { ok: false }", async () => {
   const store = await openStore({ kv: (await openNode()).kv, policy: FOUR_SHARDS });
   const failAt = (failing: number) => {

@@ -198,7 +198,8 @@ export class Archive {
     return this.findIds(taken);
   }
 
-  private async findIds(ids: readonly string[]): Promise<string[]> {
+  /** Like `takenIds`, but never writes, so it may be outdated during a restore. */
+  async findIds(ids: readonly string[]): Promise<string[]> {
     const found = await Promise.all(ids.map((id) => this.connection.query("summary", idKey(id))));
     return ids.filter((_, at) => found[at] !== undefined);
   }

@@ -61,10 +61,19 @@ export class Inbox {
     // Validates the options as given.
     if (options !== undefined) newJob(undefined, options);
     const job = this.connection.newJob(data, { ...options, id: options?.id ?? random });
-    const [record, , delay] = unpackJob(job);
+    const [record, id, delay] = unpackJob(job);
+    const customId = id === random ? [] : [id as string];
     // Microseconds also order the jobs of a process's other handles.
     this.sequence = Math.max(this.sequence + 1, Math.floor(performance.now() * 1000));
-    const key: InboxKey = ["inbox", Date.now(), this.sequence, random, bytesOf(record), delay];
+    const key: InboxKey = [
+      "inbox",
+      Date.now(),
+      this.sequence,
+      random,
+      bytesOf(record),
+      delay,
+      ...customId,
+    ];
     this.expectsUntil = performance.now() + EXPECTING_MS;
     if (this.interval > POLL_MS_MIN) {
       clearTimeout(this.timer);
@@ -107,15 +116,34 @@ export class Inbox {
     this.schedule();
   }
 
-  /** Counts the jobs in the inbox. */
+  /** Counts the jobs in the inbox, except for those that a move will drop as duplicates. */
   async count(): Promise<InboxCounts> {
     const counts = { waiting: 0, delayed: 0 };
-    const range = { prefix: ["inbox"], limit: MOVE_KEYS_MAX };
-    for await (const { key } of this.connection.scan<InboxKey>(range)) {
+    const count = (key: InboxKey) =>
       counts[key[5] > 0 && key[1] + key[5] > Date.now() ? "delayed" : "waiting"]++;
-      if (counts.waiting + counts.delayed === COUNTED_MAX) break;
+    const byId = new Map<string, InboxKey>();
+    const range = { prefix: ["inbox"], limit: MOVE_KEYS_MAX };
+    let left = COUNTED_MAX;
+    for await (const { key } of this.connection.scan<InboxKey>(range)) {
+      const id = key[6];
+      if (id === undefined) count(key);
+      else if (!byId.has(id)) byId.set(id, key);
+      if (--left === 0) break;
     }
+    const ids = [...byId.keys()];
+    for (let at = 0; at < ids.length; at += MOVE_KEYS_MAX) {
+      for (const id of await this.takenIds(ids.slice(at, at + MOVE_KEYS_MAX))) byId.delete(id);
+    }
+    byId.forEach(count);
     return counts;
+  }
+
+  /** Returns those ids that are in use in the head or in the archive. */
+  private async takenIds(ids: readonly string[]): Promise<string[]> {
+    const views = await Promise.all(ids.map((id) => this.connection.view({ view: "state", id })));
+    const inHead = ids.filter((_, at) => views[at]?.state !== undefined);
+    const hasArchivedIds = views.some((view) => view !== undefined && view.idsVersion !== 0);
+    return hasArchivedIds ? [...inHead, ...(await this.archive.findIds(ids))] : inHead;
   }
 
   /** Moves the jobs that were committed before this call, unless a restore is in progress. */

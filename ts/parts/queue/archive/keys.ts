@@ -6,7 +6,7 @@
  * | `"queue"` | The head (`state.ts`) |
  * | `[state, rank, first job, bytes]` | A `Segment`. Listing a state yields its jobs in order |
  * | `["id", id]` | The key of the job's segment, or nothing but a TTL once the job has completed |
- * | `["inbox", time, sequence, random, bytes, delay]` | A job added by a transaction, not yet moved to the head |
+ * | `["inbox", time, sequence, random, bytes, delay, id?]` | A job added by a transaction, not yet moved to the head |
  * | `"cancelled"` | Changes when an active job is cancelled, to notify the workers |
  * | `"restore"` | The negated start time of a restore, or the time at which it finished |
  *
@@ -26,7 +26,7 @@ export const CANCELLED_KEY = "cancelled";
 /** The key of a segment. */
 export type SegmentKey = readonly [state: JobState, rank: number, first: number, bytes: number];
 
-/** The key of a job in the inbox. `time` is that of the producer's clock. */
+/** The key of a job in the inbox. `time` is that of the producer's clock. 0.4.0 omits the id. */
 export type InboxKey = readonly [
   table: "inbox",
   time: number,
@@ -34,6 +34,7 @@ export type InboxKey = readonly [
   random: string,
   bytes: number,
   delay: number,
+  ...customId: string[],
 ];
 
 /** Any key of a queue. */
