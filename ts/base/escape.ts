@@ -18,7 +18,8 @@ export function toPrintableJson(document: unknown, indent = 0): string {
   return text.replace(UNSAFE_CHARACTERS, (one) => (one === "\n" ? one : escapeCharacter(one)));
 }
 
-function escapeCharacter(character: string): string {
+/** Returns the JSON escape of a UTF-16 code unit. */
+export function escapeCharacter(character: string): string {
   if (character === "\n") return "\\n";
   return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
 }

@@ -122,10 +122,10 @@ describe("a command on one key", () => {
     ["a symbol as value", () => ["ok", 1, Symbol("s"), 1], "nextValue cannot be"],
     ["a promise as value", () => ["ok", 1, Promise.reject(1), 1], "nextValue cannot be a promise"],
     ["a function in a value", () => ["ok", 1, { f: () => 1 }, 1], "nextValue cannot be stored"],
-    ["a function as ret", () => [() => 1, 1, 1, 1], "ret cannot be a function"],
-    ["a symbol as ret", () => [Symbol("s"), 1, 1, 1], "ret cannot be"],
-    ["a promise as ret", () => [Promise.reject(1), 1, 1, 1], "ret cannot be a promise"],
-    ["a function in ret", () => [{ f: () => 1 }, 1, 1, 1], "ret cannot be sent"],
+    ["a function as ret", () => [() => 1, 1, 1, 1], "the result cannot be a function"],
+    ["a symbol as ret", () => [Symbol("s"), 1, 1, 1], "the result cannot be"],
+    ["a promise as ret", () => [Promise.reject(1), 1, 1, 1], "the result cannot be a promise"],
+    ["a function in ret", () => [{ f: () => 1 }, 1, 1, 1], "the result cannot be sent"],
   ])("refuses %s and changes nothing", async (_name, make, message) => {
     const unheard = vi.fn();
     process.on("unhandledRejection", unheard);

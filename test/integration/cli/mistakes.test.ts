@@ -156,6 +156,16 @@ test("a conflict suggests --overwrite, and a missing numeric key suggests quotin
   expect((await run("get", "counts", "home")).errors).not.toContain("a string");
 });
 
+test("a word without its quotes suggests creating the other key only if that is valid", async () => {
+  const { node, run } = await openNode();
+  for (const word of ["null", "7"]) {
+    await node.kv.command("counts", word, "add");
+    const { errors } = await run("command", "counts", word, "add", "--yes");
+    expect(errors).toContain(`'"${word}"'`);
+    expect(errors.includes("To create")).toBe(word === "7");
+  }
+});
+
 test("a command with a closed stdout finishes and keeps its exit code", async () => {
   const { node, environment, run } = await openNode();
   const unread = async (...args: string[]) => {

@@ -30,6 +30,20 @@ test("a listed key reads back as itself", () => {
   expect(words).toEqual(["user:1", "007", '"42"', "42", '"-x"', '""']);
 });
 
+test.each([
+  ["a\u200bb", '"a\\u200bb"'],
+  ["a\u00a0b", '"a\\u00a0b"'],
+  ["a\u{e0041}", '"a\\udb40\\udc41"'],
+  ["a b", "a b"],
+])("the key %j is printed as %s", (key, word) => {
+  expect(keyAsWord(key)).toBe(word);
+  expect(readKey(word)).toBe(key);
+});
+
+test("the refusal of an empty value says how to write the empty string", () => {
+  expect(() => readArguments(set, ["store", "k", ""])).toThrow(`'""'`);
+});
+
 test("a key in a message reads back as itself, or is refused if it was cut short", () => {
   const property = fc.property(anyKey, (key) => {
     const word = describeKey(key);

@@ -33,8 +33,9 @@ export function checkAccess(
   if (!settings.isTokenGenerated) throw denied(problem);
   const { localAddress = "", localPort = 0 } = request.socket;
   throw denied(
-    `${problem}. The node generated it in ~/.raft-kv/${tokenFile(localAddress, localPort)}, where ` +
-      "the CLI finds it if it runs as the node's user. To choose a token, set admin.token",
+    `${problem}. The node generated it in .raft-kv/${tokenFile(localAddress, localPort)} under its ` +
+      "RAFT_KV_HOME, or else its user's home directory. The CLI finds it if it runs as that user " +
+      "with the same RAFT_KV_HOME. To choose a token, set admin.token",
   );
 }
 

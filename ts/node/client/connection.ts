@@ -147,8 +147,9 @@ function isRejection(error: unknown): error is RaftKVError {
 function withCredentialsHint(cause: RaftKVError): RaftKVError {
   const message =
     `${cause.message}. Pass the members' clientSecret, secret or tls to connect. Members that ` +
-    "have none admit only their own user, whose secret is in ~/.raft-kv/secret. To use members " +
-    "of another user that run without authentication, pass insecure: true";
+    "have none admit only their own user, whose secret is in ~/.raft-kv/secret (RAFT_KV_HOME " +
+    "replaces ~). To use members of another user that run without authentication, pass " +
+    "insecure: true";
   return new RaftKVError(cause.code, message, { cause });
 }
 

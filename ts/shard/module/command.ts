@@ -228,18 +228,18 @@ export function describeInvalidAmount(name: string, value: unknown): string {
 function toResult(ret: unknown): Result {
   if (isPrimitive(ret)) return ret as Result;
   if (typeof ret === "object") return new EncodedResult(encodeRet(ret as object));
-  throw new Error(`ret cannot be ${describeValue(ret)}`);
+  throw new Error(`the result cannot be ${describeValue(ret)}`);
 }
 
 function encodeRet(ret: object): Uint8Array {
   if (isPromise(ret)) {
     ignoreRejection(ret);
-    throw new Error("ret cannot be a promise");
+    throw new Error("the result cannot be a promise");
   }
   try {
     return encodePooled(ret);
   } catch (thrown) {
-    throw new Error(`ret cannot be sent: ${describeThrown(thrown)}`);
+    throw new Error(`the result cannot be sent: ${describeThrown(thrown)}`);
   }
 }
 

@@ -194,7 +194,8 @@ function checkNotEmpty({ parameters }: CliCommand, given: readonly string[]): vo
   for (const [at, word] of given.entries()) {
     const name = names[at] ?? names.at(-1);
     if (word !== "" || name === "KEY" || name === "ARGUMENT") continue;
-    throw new UsageError(`${name} is empty: give it a value`);
+    const hint = name === "VALUE" ? `, or write the empty string as '""'` : "";
+    throw new UsageError(`${name} is empty: give it a value${hint}`);
   }
 }
 

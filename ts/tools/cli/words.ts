@@ -1,7 +1,7 @@
 /** Reads keys, values and numbers from command-line words, and prints keys that read back. */
 import { parseJson, REPLACEMENT_CHARACTER } from "../../admin/input.ts";
 import type { Json } from "../../admin/types.ts";
-import { escapeControls, toPrintableJson } from "../../base/escape.ts";
+import { escapeCharacter, escapeControls, toPrintableJson } from "../../base/escape.ts";
 import { VALUE_NESTING_MAX } from "../../base/limits.ts";
 import { UsageError } from "./command.ts";
 
@@ -18,6 +18,9 @@ const JSON_LIKE_KEY =
   /^\s*['‘]?(?:["“]|\{\s*["'$:]|\[.*(?:\.{3}|…)$|\[\s*["']|\[(?![\da-f]*:[\da-f:.]*\]).*\]['’]?\s*$)/is;
 /** Covers the valid JSON that `JSON_LIKE_KEY` does not. Cheaper than an attempt to parse. */
 const MAYBE_JSON = /^(?:true|false|null|\{\s*\}|(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][-+]?\d+)?)$/;
+
+/** Characters that print as nothing, or as a space, so that two keys would look the same. */
+const INVISIBLE = /(?! )[\p{Default_Ignorable_Code_Point}\p{Cf}\p{Zs}]/gu;
 
 /** Reads a key. @throws UsageError */
 export function readKey(word: string): Json {
@@ -48,11 +51,16 @@ export function keyAsWord(key: Json): string {
 
 /** Formats a key as JSON. An argument must not contain the replacement character itself. */
 export function keyAsJson(key: Json): string {
-  return toPrintableJson(key).replaceAll(REPLACEMENT_CHARACTER, "\\ufffd");
+  return escapeInvisible(toPrintableJson(key)).replaceAll(REPLACEMENT_CHARACTER, "\\ufffd");
+}
+
+function escapeInvisible(text: string): string {
+  return text.replace(INVISIBLE, (found) => found.split("").map(escapeCharacter).join(""));
 }
 
 function isPlainWord(text: string): boolean {
-  const isVisible = text !== "" && text.trim() === text && escapeControls(text) === text;
+  const isVisible =
+    text !== "" && text.trim() === text && escapeInvisible(escapeControls(text)) === text;
   if (!isVisible || text.startsWith("-") || text.includes(REPLACEMENT_CHARACTER)) return false;
   return !JSON_LIKE_KEY.test(text) && !MAYBE_JSON.test(text);
 }

@@ -60,6 +60,9 @@ describe("the admin server", () => {
     for (const path of ["/livez", "/metrics"]) expect(await statusOf(path), path).toBe(200);
     for (const path of ["/v1/keys?keyspace=store", "/v1/sysdump", "/dashboard/stream"])
       expect(await statusOf(path), path).toBe(401);
+    const refusal = await (await fetch(`http://${address}/v1/sysdump`)).text();
+    expect(refusal).toContain("RAFT_KV_HOME");
+    expect(refusal).not.toContain(home);
 
     const name = `admin-${address.replace(":", "-")}`;
     const file = join(home, ".raft-kv", name);

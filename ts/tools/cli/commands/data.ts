@@ -35,18 +35,22 @@ async function checkQuotes(
   key: Json,
 ): Promise<void> {
   if (typeof key === "string") return;
-  const exists = (one: Json) =>
+  const look = (one: Json) =>
     server.read<StoredValue>("get", { keyspace, key: one }).then(
-      ({ found }) => found,
+      ({ found }) => (found ? "found" : "missing"),
       (error: unknown) => {
-        if (error instanceof CallFailed && error.code === "INVALID_KEY") return false;
+        if (error instanceof CallFailed && error.code === "INVALID_KEY") return "invalid";
         throw error;
       },
     );
-  if (!(await exists(word)) || (await exists(key))) return;
+  if ((await look(word)) !== "found") return;
+  const state = await look(key);
+  if (state === "found") return;
+  const hint =
+    state === "missing" ? ". To create the other key too, use import or the HTTP API" : "";
   throw new UsageError(
     `${keyspace} has no key ${word}, but it has the string ${keyAsJson(word)}: write ` +
-      `'${keyAsJson(word)}' in both quotes. To create the other key too, use import or the HTTP API`,
+      `'${keyAsJson(word)}' in both quotes${hint}`,
   );
 }
 
