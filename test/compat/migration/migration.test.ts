@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
+import { openStore, type RaftKVNode, type ValuePerKey } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { WallClocks } from "../../chaos/support/clock.ts";
 import { openNode, QUICK, scratchDirectory } from "../../integration/node/support/nodes.ts";
@@ -128,6 +128,12 @@ it.runIf(process.platform === "linux").each([7, 8, 9, 10])(
     expect(await child.ended).toMatchObject({ code: 0, output: "[1,2]\n1\n" });
   },
 );
+
+it("a format 10 directory replays its puts", async () => {
+  const store = await openStore({ kv: (await open(storedDirectory(10))).kv });
+  const stored = await store.getMany(["set", "once", "expired", "deleted"]);
+  expect(stored).toEqual([{ at: new Date(0) }, "first", undefined, undefined]);
+});
 
 it("a format 8 directory keeps its packed jobs", async () => {
   const { kv } = await open(storedDirectory(8));

@@ -10,7 +10,7 @@
  * - `format-7.json.gz` adds an ordered index, intents and commit records, in snapshots and in the log.
  * - `format-8.json.gz` adds feature level 2, and a queue with packed jobs.
  * - `format-9.json.gz` adds feature level 3, and a queue with limits, timeouts and a failure.
- * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, and policies with a kind.
+ * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, puts, and policies with a kind.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -25,7 +25,7 @@ const [release = "", directory] = process.argv.slice(2);
 
 /** @param {string} dataDir */
 async function fill(dataDir) {
-  const { connect, createNode } = await import(pathToFileURL(resolve(release)).href);
+  const { connect, createNode, openStore } = await import(pathToFileURL(resolve(release)).href);
   const quick = { statsCollectionInterval: 50, workflowExecutionInterval: 20 };
   const node = createNode({ dataDir, listen: "127.0.0.1:0", logger: null, ...quick });
   await node.fleet.activate("zone");
@@ -62,6 +62,21 @@ async function fill(dataDir) {
   while (readFileSync(join(dataDir, "format"), "utf8").trim() !== "10") await sleep(50);
   await queue.add({ at: new Date(0) }, { id: "third" });
   await leaveTransactions(node, files);
+  await leavePuts(node, await openStore({ kv: node.kv }));
+}
+
+/**
+ * Leaves puts of every kind in the log.
+ * @param {import("raft-kv").RaftKVNode} node
+ * @param {import("raft-kv").Store} store
+ */
+async function leavePuts(node, store) {
+  while (!/engine_writes_total(\{.*\})? [1-9]/.test(await node.metrics()))
+    await store.set("deleted", 1);
+  await store.set("set", { at: new Date(0) });
+  for (const value of ["first", "second"]) await store.setIfAbsent("once", value);
+  await store.set("expired", 1, { ttl: 1 });
+  await store.delete("deleted");
 }
 
 /** @param {import("raft-kv/parts").Queue} queue */
