@@ -44,10 +44,13 @@ export function crowdedShards({ shards }: ClusterLoad): CrowdedShard[] {
   });
 }
 
-/** Splits the shards that are nearly full of ids. Each half gets the whole capacity. */
+/**
+ * Splits the shards that are nearly full of ids. Each half gets the whole capacity. A shard that
+ * has just split may still be freeing the ids that it gave away.
+ */
 export function idSplits(load: ClusterLoad): Action[] {
   return crowdedShards(load)
-    .filter(({ obstacle }) => obstacle === null)
+    .filter(({ shard, obstacle }) => obstacle === null && shard.isSettled)
     .map(({ shard, finding }) => ({ kind: "split", shard, reason: finding }));
 }
 

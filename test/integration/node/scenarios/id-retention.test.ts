@@ -6,7 +6,7 @@ import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/i
 import { coreOf } from "../support/internals.ts";
 import { metricOf } from "../support/metrics.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
-import { waitForShards } from "../support/waiting.ts";
+import { eventually, waitForShards } from "../support/waiting.ts";
 
 const POLICY = { maxShards: 4, minShards: 1 };
 const KEYS = 50;
@@ -94,6 +94,9 @@ it("a split of a full shard makes room, and a merge of two full ones loses no id
   const counters = await countersOf(node);
   const taken = await fill(counters);
   await node.fleet.admin.split("counters_0");
+  await eventually("the idle sender to free the ids that it gave away", async () => {
+    return (await gauge(node, "idempotency_capacity_used_max")) < 0.75;
+  });
   // Enough for the two shards to hold more than one may store by itself.
   const more: [number, unknown][] = [];
   for (let id = 10_000; more.length < taken / 2; id++) {

@@ -27,6 +27,12 @@ export const ID_TICK_MS = 10_000;
 const CLOCK_STEP_MS_MAX = 2 * ID_TICK_MS;
 /** How long the first commands with ids wait for the feature level. */
 const LEVEL_WAIT_MS_MAX = 2_000;
+/** The interval between the entries that free the ids of a range that was given away. */
+const TRIM_MS = 5;
+/** They end after this many in a row have freed nothing. */
+const TRIM_MISSES_MAX = 100;
+/** Below this share of the capacity, ordinary entries free them soon enough. */
+const TRIM_SHARE_MIN = 0.25;
 
 const NO_KEY = new Uint8Array(0);
 /** The sizes of the header of a `lookupId` reply and of each session to evict. */
@@ -94,6 +100,7 @@ export class ShardIds {
   /** When the clock was last read, by `performance.now()`. */
   private readAt = 0;
   private timer: NodeJS.Timeout | undefined;
+  private trimTimer: NodeJS.Timeout | undefined;
   private isStarted = false;
 
   constructor(context: ShardIdsContext) {
@@ -109,10 +116,13 @@ export class ShardIds {
     this.room = 0;
     this.isStarted = true;
     if (info?.needsIdClock) this.scheduleTick();
+    // An earlier leader may not have finished.
+    if (info?.needsIdClock) this.trim();
   }
 
   stop(): void {
     clearTimeout(this.timer);
+    clearTimeout(this.trimTimer);
     this.timer = undefined;
     this.isStarted = false;
   }
@@ -209,6 +219,7 @@ export class ShardIds {
   /** Prepares to send a range. Ids in sessions move in one message, so the excess is evicted. */
   beforeSending(senders: Sender[]): void {
     const { engine, group } = this.context;
+    this.trim();
     // While the clock is needed, they may be younger than ten minutes.
     if (this.usesSegments && engine.shardInfo(group)?.needsIdClock) return;
     const info = engine.lookupId(group, NO_KEY, 0);
@@ -219,6 +230,25 @@ export class ShardIds {
   beforeReceiving(): void {
     this.readAt = performance.now();
     this.scheduleTick();
+  }
+
+  /**
+   * Frees the ids that a split gave away. Each entry frees one segment, and a full shard may log
+   * none by itself. Waits for a running transfer, and ends once the usage stops falling.
+   */
+  private trim(lowest = Infinity, misses = 0): void {
+    const { engine, group, settings, resume, send } = this.context;
+    const step = () => {
+      const info = engine.shardInfo(group);
+      if (!this.usesSegments || !info || info.idBytes < settings.bytesMax * TRIM_SHARE_MIN) return;
+      if (info.status !== "serving") return this.trim();
+      send((writer) => writer.addIds(this.readClock(), []));
+      if (info.idBytes < lowest) this.trim(info.idBytes);
+      else if (misses < TRIM_MISSES_MAX) this.trim(lowest, misses + 1);
+    };
+    clearTimeout(this.trimTimer);
+    if (!this.isStarted) return;
+    this.trimTimer = setTimeout(() => engine.isEnding || resume(step), TRIM_MS).unref();
   }
 
   private readClock(): number {
