@@ -1,8 +1,17 @@
 /** The leader's engine applies the store's plain writes, with the guarantees of commands. */
+
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
-import { connect, type Key, openStore, type RaftKVNode, type Store } from "../../../ts/index.ts";
+import {
+  connect,
+  type Key,
+  openStore,
+  type RaftKVError,
+  type RaftKVNode,
+  type Store,
+} from "../../../ts/index.ts";
+import { openCache } from "../../../ts/parts/index.ts";
 import { storeModule } from "../../../ts/parts/store/module.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode, failure } from "../node/support/errors.ts";
@@ -80,6 +89,19 @@ it("answers a client while the leader's event loop is blocked, and the leader re
   expect(await store.get("key")).toBe("new");
   expect(await once(worker, "message")).toEqual([[false, true]]);
   expect(metricOf(await node.fleet.metrics(), "engine_writes_total")).toBeGreaterThan(0);
+});
+
+it("does not let the handle of a removed store write to a cache of the same name", async () => {
+  const { name, nodes, client: stale } = await openEverywhere();
+  await nodes.leader.kv.deregisterKeyspace(name);
+  const caches = await Promise.all(
+    cluster.nodes.map(({ kv }) => openCache(name, { kv, lifetime: HOUR_MS })),
+  );
+  await caches[0]!.set("key", 1);
+  // The client's first calls go to the removed keyspace.
+  const deletion = () => stale.store.delete("key").catch((error: RaftKVError) => error.code);
+  await expect.poll(deletion).toBe("COMMAND_FAILED");
+  expect(await caches[0]!.get("key")).toBe(1);
 });
 
 describe.each(ROLES)("on the %s", (role) => {

@@ -202,7 +202,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
       const { number, checks } = local;
       checks?.commands.check(arg);
       const { client } = this.endpoint.gateway().core;
-      const put = call.id === undefined ? local.module?.asPut?.(key, arg) : undefined;
+      // The engine would apply a put even if the name now belongs to another kind of keyspace.
+      const mayPut = call.id === undefined && !local.predatesRemoval;
+      const put = mayPut ? local.module?.asPut?.(key, arg) : undefined;
       // A put skips the cache, unless it would cross loopback to reach this process's member.
       const skipsCache = put !== undefined && local.hosted === local;
       const known = local.cachedKey(key) ?? (skipsCache ? undefined : local.useKey(key));
