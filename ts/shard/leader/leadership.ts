@@ -53,7 +53,11 @@ const PUT_KEY_HEADER_BYTES = 16;
 export interface LeadershipContext
   extends Omit<ShardContext, "notifyChanged" | "notifyOfEntry" | "decodeLimiter" | "isListening"> {
   readonly group: number;
-  readonly shard: HostedShard & { load: number; readonly heldSince: number | null };
+  readonly shard: HostedShard & {
+    load: number;
+    readonly heldSince: number | null;
+    readonly applied: number;
+  };
   readonly keys: KeyCache;
   readonly subscriptions: Subscriptions;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
@@ -255,8 +259,13 @@ export class Leadership {
 
   /** A key's committed state. */
   committed(key: CachedKey): CommittedKey {
-    const { isFresh } = key;
+    const { isFresh, former } = key;
     const committed = this.queues.values.committedKey(key);
+    // The engine may have shown a put that follows the key's batch, and that it has yet to announce.
+    if (former === null && key.former !== null && key.former.version !== key.version) {
+      const { shard } = this.context;
+      shard.gate?.expose(shard.applied);
+    }
     // A decoded value takes more memory than its bytes did.
     if (!isFresh) this.context.heap.trim();
     return committed;

@@ -122,6 +122,23 @@ it.each(CASES)("no path misses what a watch on the %s has shown of a %s", async 
   await done;
 });
 
+it("holds back reads after one that found the engine ahead of its key's batch", async () => {
+  const [key, store] = [`key ${++written}`, storeOn("leader")];
+  await store.increment(key);
+  const replica = replicaOf(nodes.leader, "s_0");
+  const { changes } = replica;
+  const done = store.increment(key);
+  await propose();
+  blockUntilChanged(nodes.leader, "s_0", changes);
+  // A put that the engine applies next has the same effect, but no test can delay its announcement.
+  using readable = vi.spyOn(replica, "canRead").mockReturnValueOnce(true);
+  using exposed = vi.spyOn(replica, "expose");
+  const read = store.get(key);
+  expect(readable).toHaveBeenCalled();
+  expect(exposed.mock.calls[0]?.[0]).toBeGreaterThan(replica.applied);
+  expect([await read, await done]).toEqual([2, 2]);
+});
+
 it("no path misses an acknowledged write", async () => {
   for (let round = 0; round < 5; round++) {
     const key = `key ${++written}`;
