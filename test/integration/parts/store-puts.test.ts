@@ -13,6 +13,7 @@ import {
 } from "../../../ts/index.ts";
 import { openCache } from "../../../ts/parts/index.ts";
 import { storeModule } from "../../../ts/parts/store/module.ts";
+import type { NativeShard } from "../../../ts/shard/leader/native-shard.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode, failure } from "../node/support/errors.ts";
 import { coreOf, gatewayCoreOf, replicaOf } from "../node/support/internals.ts";
@@ -101,6 +102,10 @@ it("does not let the handle of a removed store write to a cache of the same name
   // The client's first calls go to the removed keyspace.
   const deletion = () => stale.store.delete("key").catch((error: RaftKVError) => error.code);
   await expect.poll(deletion).toBe("COMMAND_FAILED");
+  const { leader } = await rolesOf(cluster, name);
+  const shard = replicaOf(leader, `${name}_0`).machine as NativeShard;
+  await expect.poll(() => shard.takesPuts).toBe(true);
+  for (let at = 0; at < 3; at++) expect(await deletion()).toBe("COMMAND_FAILED");
   expect(await caches[0]!.get("key")).toBe(1);
 });
 
