@@ -81,6 +81,7 @@ function createShard() {
     pacer: new ProposalPacer(() => 0),
     decodeLimiter: new DecodeLimiter(),
     hasOthers: () => true,
+    ids: { features: { isEnabled: () => false, isSupported: () => false } },
     isListening: true,
     failed: (error: unknown) => expect.unreachable(String(error)),
   } as unknown as ShardContext;
