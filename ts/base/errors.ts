@@ -55,6 +55,7 @@ const ACTIONS = {
   DATA_CORRUPTED: "report",
   DATA_DIR_LOCKED: "fix",
   HISTORY_GONE: "fix",
+  INDEX_CONFLICT: "fix",
   INTERNAL: "report",
   INVALID_ARGUMENT: "fix",
   INVALID_CURSOR: "fix",
@@ -64,6 +65,7 @@ const ACTIONS = {
   INVALID_MODULE: "fix",
   INVALID_OPTION: "fix",
   INVALID_POLICY: "fix",
+  INVALID_TERM: "fix",
   INVALID_ZONE: "fix",
   MERGE_IMPOSSIBLE: "fix",
   MODULE_NOT_BOUND: "fix",
@@ -73,6 +75,7 @@ const ACTIONS = {
   NOT_INACTIVE: "fix",
   NOT_ORDERED: "fix",
   NO_LEADER: "retry",
+  NO_SUCH_INDEX: "fix",
   NO_SUCH_KEYSPACE: "fix",
   NO_SUCH_SHARD: "fix",
   OVERLOADED: "retry",
@@ -114,6 +117,7 @@ export interface ErrorDetails {
   readonly shard?: string | undefined;
   readonly group?: string | undefined;
   readonly node?: string | undefined;
+  readonly index?: string | undefined;
   /** For `OVERLOADED`. Defaults to the budget of `cause`. */
   readonly budget?: BudgetName | undefined;
   /** Overrides the code's default action. */
@@ -149,6 +153,8 @@ export class RaftKVError extends Error {
   declare readonly group?: string;
   /** The node on which the failure occurred, if known. */
   declare readonly node?: string;
+  /** The name of the affected index, if any. */
+  declare readonly index?: string;
   /** For `OVERLOADED`: the exhausted budget. */
   declare readonly budget?: BudgetName;
   /** For an atomic operation whose command or query threw: the index of that call, from 0. */
@@ -173,6 +179,7 @@ export class RaftKVError extends Error {
     if (details.shard !== undefined) this.shard = details.shard;
     if (details.group !== undefined) this.group = details.group;
     if (details.node !== undefined) this.node = details.node;
+    if (details.index !== undefined) this.index = details.index;
     if (code !== "OVERLOADED") return;
     const { cause, budget = cause instanceof RaftKVError ? cause.budget : undefined } = details;
     if (budget !== undefined) this.budget = budget;

@@ -1,5 +1,6 @@
 /** The directory's commands, queries and replies. Field names are wire and log format. */
 import type { GroupOverrides } from "../../base/group-overrides.ts";
+import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import type { DirectoryState, KeyspaceEntry, KeyspaceLabels, KeyspaceSettings } from "./state.ts";
 import type { Workflow, WorkflowStep } from "./workflow.ts";
@@ -62,6 +63,20 @@ export interface SetKeyspaceOptions {
   readonly options: GroupOverrides &
     KeyspaceLabels &
     Partial<Pick<KeyspaceSettings, "replicas" | "ordered" | "hold" | "keepsPolicy" | "decisions">>;
+}
+
+/** Adds the indexes that a keyspace lacks, all or none. Needs feature level 4. */
+export interface AddIndexes {
+  readonly type: "addIndexes";
+  readonly name: string;
+  readonly indexes: readonly IndexDefinition[];
+}
+
+/** Removes an index, if the keyspace still has it. Needs feature level 4. */
+export interface DropIndex {
+  readonly type: "dropIndex";
+  readonly name: string;
+  readonly number: number;
 }
 
 /** Statistics of the shards that a node leads. */
@@ -133,6 +148,8 @@ export type DirectoryCommand =
   | Renew
   | SetPolicy
   | SetKeyspaceOptions
+  | AddIndexes
+  | DropIndex
   | Report
   | Plan
   | SplitShard
@@ -145,6 +162,7 @@ export type DirectoryCommand =
 /** The reasons for rejecting a directory command. */
 export type DirectoryErrorCode =
   | "ALREADY_REGISTERED"
+  | "INDEX_CONFLICT"
   | "INVALID_POLICY"
   | "NO_SUCH_KEYSPACE"
   | "NO_SUCH_SHARD"
@@ -168,6 +186,8 @@ export interface DirectoryReplies {
   renew: { readonly ok: true; readonly renewed: boolean };
   setPolicy: { readonly ok: true } | DirectoryError;
   setKeyspaceOptions: { readonly ok: true } | DirectoryError;
+  addIndexes: { readonly ok: true } | DirectoryError;
+  dropIndex: { readonly ok: true } | DirectoryError;
   /** The names of the shards whose statistics were accepted. */
   report: { readonly ok: true; readonly taken: readonly string[] };
   /** The ids of the workflows that were started. */

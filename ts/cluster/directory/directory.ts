@@ -10,12 +10,14 @@ import {
 } from "../../base/policy.ts";
 import type { DataModule } from "../../replica/machine/data-module.ts";
 import type {
+  AddIndexes,
   Deregister,
   DirectoryAnswer,
   DirectoryCommand,
   DirectoryErrorCode,
   DirectoryQuery,
   DirectoryReply,
+  DropIndex,
   Register,
   Renew,
   Report,
@@ -23,6 +25,7 @@ import type {
   SetKeyspaceOptions,
   SetPolicy,
 } from "./commands.ts";
+import { changeIndexes } from "./indexes.ts";
 import { replayPlan } from "./plan-replay.ts";
 import { addKeyspace, advance, cancelKeyspace, claim, fail, withoutSender } from "./progress.ts";
 import { startRequestedTransfer } from "./requested-transfers.ts";
@@ -73,6 +76,9 @@ function applyDirectoryCommand(state: DirectoryState, command: DirectoryCommand)
       return setPolicy(state, command);
     case "setKeyspaceOptions":
       return setKeyspaceOptions(state, command);
+    case "addIndexes":
+    case "dropIndex":
+      return setIndexes(state, command);
     case "report":
       return report(state, command);
     case "plan": {
@@ -181,6 +187,15 @@ function setKeyspaceOptions(state: DirectoryState, command: SetKeyspaceOptions):
   const entry = state.keyspaces.get(name);
   if (!entry) return refuse(state, "NO_SUCH_KEYSPACE", `no keyspace ${name}`);
   const settings = { ...entry.settings, ...options };
+  return [{ ok: true }, withKeyspace(state, { ...entry, settings })];
+}
+
+function setIndexes(state: DirectoryState, command: AddIndexes | DropIndex): Outcome {
+  const entry = state.keyspaces.get(command.name);
+  if (!entry) return refuse(state, "NO_SUCH_KEYSPACE", `no keyspace ${command.name}`);
+  const indexes = changeIndexes(entry, command);
+  if ("code" in indexes) return [indexes, state];
+  const settings = { ...entry.settings, indexes };
   return [{ ok: true }, withKeyspace(state, { ...entry, settings })];
 }
 

@@ -6,6 +6,7 @@
  */
 import { isInMemory } from "../../base/durability.ts";
 import type { GroupOverrides } from "../../base/group-overrides.ts";
+import type { IndexSet } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import type { Workflow } from "./workflow.ts";
 
@@ -85,6 +86,8 @@ export interface KeyspaceSettings extends GroupOverrides {
   readonly isHosted?: true;
   /** The shards keep an ordered index, or are building it. Never unset. */
   readonly ordered?: true;
+  /** The declared indexes, which the shards keep or are building. */
+  readonly indexes?: IndexSet;
   readonly hold?: RestoreHold | null;
   /** The application chose a policy that equals the default before 0.4.0. */
   readonly keepsPolicy?: true;

@@ -1,0 +1,122 @@
+/** Definitions of declared indexes, as applications write them and as the directory stores them. */
+import {
+  checkNames,
+  describeInput,
+  invalidOption,
+  isPlainObject,
+  optionError,
+  validateInput,
+} from "../validation.ts";
+
+/** Declared indexes per keyspace. */
+export const INDEXES_MAX = 16;
+/** Fields per index. */
+export const INDEX_FIELDS_MAX = 8;
+/** Characters of a field path. */
+const FIELD_LENGTH_MAX = 255;
+const INDEX_NAME = /^[A-Za-z_][\w-]{0,63}$/;
+
+/**
+ * Declares an index: its fields in sort order, alone or with options. A field is the name of a
+ * property of the value, or a path such as `"address.city"`.
+ */
+export type IndexDeclaration<Field extends string = string> =
+  | readonly Field[]
+  | {
+      readonly fields: readonly Field[];
+      /** Whether two keys may not have the same terms. Default: false. */
+      readonly unique?: boolean | undefined;
+    };
+
+/** Declares indexes by name. */
+export type IndexDeclarations<Field extends string = string> = Readonly<
+  Record<string, IndexDeclaration<Field>>
+>;
+
+/** A validated declaration. Field names are stored and transmitted. */
+export interface IndexDefinition {
+  readonly name: string;
+  readonly fields: readonly string[];
+  readonly unique: boolean;
+}
+
+/** An index of a keyspace. */
+export interface StoredIndex extends IndexDefinition {
+  /** Identifies it in shards and requests. The keyspace never reuses it. */
+  readonly number: number;
+}
+
+/** A keyspace's indexes at one point in time. */
+export interface IndexSet {
+  /** Rises with every change. An index's number is the version that added it. */
+  readonly version: number;
+  /** In ascending order of their numbers. */
+  readonly indexes: readonly StoredIndex[];
+}
+
+/** The indexes of a keyspace that never had any. */
+export const NO_INDEXES: IndexSet = { version: 0, indexes: [] };
+
+/** Validates and copies declarations. @throws `INVALID_OPTION` */
+export function checkIndexes(declared: unknown): IndexDefinition[] {
+  if (declared === undefined) return [];
+  return validateInput("INVALID_OPTION", "The indexes", () => {
+    if (!isPlainObject(declared)) {
+      const allowed = 'an object of names and fields, such as { owner: ["tenant", "owner"] }';
+      throw invalidOption("indexes", declared, allowed);
+    }
+    const entries = Object.entries(declared);
+    if (entries.length > INDEXES_MAX)
+      throw optionError(`There are ${entries.length} indexes. Declare at most ${INDEXES_MAX}.`);
+    return entries.map(([name, declaration]) => checkIndex(name, declaration));
+  });
+}
+
+/** Validates and copies one declaration. @throws `INVALID_OPTION` */
+export function checkIndex(name: unknown, declaration: unknown): IndexDefinition {
+  checkIndexName(name);
+  const hasOptions = isPlainObject(declaration);
+  if (hasOptions) checkNames("index option", declaration, ["fields", "unique"]);
+  const { fields, unique = false } = hasOptions ? declaration : { fields: declaration };
+  if (typeof unique !== "boolean")
+    throw invalidOption(`The option unique of the index ${name}`, unique, "true or false");
+  if (!Array.isArray(fields) || fields.length === 0 || fields.length > INDEX_FIELDS_MAX) {
+    const allowed = `an array of 1 to ${INDEX_FIELDS_MAX} field names, such as ["tenant", "owner"]`;
+    throw invalidOption(`The field list of the index ${name}`, fields, allowed);
+  }
+  const checked = Array.from(fields, (field: unknown) => checkField(name, field));
+  const repeated = checked.find((field, at) => checked.indexOf(field) < at);
+  if (repeated !== undefined)
+    throw optionError(`The index ${name} has the field ${describeInput(repeated)} twice.`);
+  return { name, fields: checked, unique };
+}
+
+/** @throws `INVALID_OPTION` */
+export function checkIndexName(name: unknown): asserts name is string {
+  if (typeof name === "string" && INDEX_NAME.test(name)) return;
+  const allowed = "1 to 64 letters, digits, _ or -, starting with a letter or _";
+  throw invalidOption("The name of an index", name, allowed);
+}
+
+function checkField(index: string, field: unknown): string {
+  const isName = (part: string) => part !== "" && part === part.trim();
+  const isPath = typeof field === "string" && field.split(".").every(isName);
+  if (isPath && field.length <= FIELD_LENGTH_MAX) return field;
+  const allowed = `a property name or a path such as "address.city", of at most ${FIELD_LENGTH_MAX} characters and without surrounding spaces`;
+  throw invalidOption(`A field of the index ${index}`, field, allowed);
+}
+
+/** Whether two definitions index the same fields in the same way. */
+export function isSameIndex(one: IndexDefinition, other: IndexDefinition): boolean {
+  return describeIndex(one) === describeIndex(other);
+}
+
+/** Formats a definition's fields and options for a message. */
+export function describeIndex({ fields, unique }: IndexDefinition): string {
+  return `${JSON.stringify(fields)}${unique ? " (unique)" : ""}`;
+}
+
+/** Converts definitions back to the form in which applications declare them. */
+export function declarationsOf(indexes: readonly IndexDefinition[]): IndexDeclarations {
+  return Object.fromEntries(indexes.map(({ name, fields, unique }) => [name, { fields, unique }]));
+}

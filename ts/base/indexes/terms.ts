@@ -1,0 +1,174 @@
+/**
+ * Extracts a value's index terms, and encodes them as bytes that sort in index order.
+ *
+ * Replicas do the same on encoded values (`crates/state/src/table/ordered/terms.rs`), and the two
+ * must agree on every value. `docs/internals/formats.md` has the layout.
+ */
+import { KEY_NESTING_MAX } from "../codec/key.ts";
+import { kindOf, objectKind } from "../codec/kind.ts";
+import { bytesIn } from "../codec/views.ts";
+import type { IndexDefinition } from "./definition.ts";
+
+/** The encoded size of one term. A string takes its length in UTF-8, plus two. */
+export const TERM_BYTES_MAX = 2_050;
+
+/** A field's value in an index. Terms sort like keys, followed by dates and then `null`. */
+export type Term = string | number | bigint | boolean | Uint8Array | Date | null | readonly Term[];
+
+/** Why something cannot be a term. */
+export class InvalidTerm {
+  /** Completes a sentence such as "the field is ...". */
+  readonly problem: string;
+  /** The field that holds it, if it is part of a value. */
+  readonly field: string | undefined;
+
+  constructor(problem: string, field?: string) {
+    this.problem = problem;
+    this.field = field;
+  }
+}
+
+/** Says what can be a term, for error messages. */
+export const TERMS_ALLOWED: string =
+  "A term is a string, a number, a bigint, a boolean, a Uint8Array, a Date, null, or an array of " +
+  `these, of at most ${TERM_BYTES_MAX - 2} bytes`;
+
+const TOO_LARGE = new InvalidTerm("too large");
+const FIRST = { bytes: "\x01", text: "\x02", number: "\x05", array: "\x08", date: "\x09" } as const;
+const ASCII = /^[\x20-\x7e]*$/;
+const float = Buffer.alloc(8);
+
+/** Reads the terms of one index from values. */
+export class TermReader {
+  readonly index: IndexDefinition;
+  private readonly paths: readonly (readonly string[])[];
+
+  constructor(index: IndexDefinition) {
+    this.index = index;
+    this.paths = index.fields.map((field) => field.split("."));
+  }
+
+  /** The value's fields, unchecked, or `undefined` if it lacks one and so is not in the index. */
+  fieldsOf(value: unknown): unknown[] | undefined {
+    const fields = this.paths.map((path) => fieldAt(value, path));
+    return fields.includes(undefined) ? undefined : fields;
+  }
+
+  /**
+   * The value's encoded terms as a Latin-1 string, so that `<` and `===` compare them. Returns
+   * `undefined` if the value is not in the index.
+   */
+  encode(value: unknown): string | undefined | InvalidTerm {
+    const fields = this.fieldsOf(value);
+    if (fields === undefined) return undefined;
+    let terms = "";
+    for (const [at, field] of fields.entries()) {
+      const term = encodeTerm(field);
+      if (term instanceof InvalidTerm) return new InvalidTerm(term.problem, this.index.fields[at]);
+      terms += term;
+    }
+    return terms;
+  }
+
+  /** What `encode` would reject, or `null`. Encodes nothing for the common types of terms. */
+  check(value: unknown): InvalidTerm | null {
+    for (const path of this.paths) {
+      const field = fieldAt(value, path);
+      if (field === undefined) return null;
+      if (isSurelyValid(field)) continue;
+      const terms = this.encode(value);
+      return terms instanceof InvalidTerm ? terms : null;
+    }
+    return null;
+  }
+}
+
+/** Follows the properties that the codec stores: the own, enumerable ones of plain objects. */
+function fieldAt(value: unknown, path: readonly string[]): unknown {
+  let part = value;
+  for (const name of path) {
+    if (typeof part !== "object" || part === null || objectKind(part) !== "plain") return undefined;
+    if (!Object.prototype.propertyIsEnumerable.call(part, name)) return undefined;
+    part = (part as Record<string, unknown>)[name];
+  }
+  return part;
+}
+
+function isSurelyValid(term: unknown): boolean {
+  if (typeof term === "string") return 3 * term.length + 2 <= TERM_BYTES_MAX;
+  return typeof term === "number" ? !Number.isNaN(term) : typeof term === "boolean" || !term;
+}
+
+/** One term's bytes as a Latin-1 string. For a key, they equal its ordered key. */
+export function encodeTerm(term: unknown, depth = 0): string | InvalidTerm {
+  const encoded = encodeAnySize(term, depth);
+  return typeof encoded === "string" && encoded.length > TERM_BYTES_MAX ? TOO_LARGE : encoded;
+}
+
+function encodeAnySize(term: unknown, depth: number): string | InvalidTerm {
+  if (typeof term === "string")
+    return term.length > TERM_BYTES_MAX ? TOO_LARGE : escaped(FIRST.text, wtf8(term));
+  if (typeof term === "number") return encodeFloat(FIRST.number, term, "NaN");
+  if (typeof term === "boolean") return term ? "\x07" : "\x06";
+  if (typeof term === "bigint") return encodeBigint(term);
+  if (term === null) return "\x0a";
+  const kind = typeof term === "object" ? objectKind(term) : undefined;
+  if (kind === "array") return encodeArray(term as unknown[], depth);
+  if (kind === "date")
+    return encodeFloat(FIRST.date, Date.prototype.getTime.call(term), "an invalid Date");
+  if (kind !== "bytes") return new InvalidTerm(kindOf(term));
+  const bytes = bytesIn(term as Uint8Array);
+  if (bytes.length > TERM_BYTES_MAX) return TOO_LARGE;
+  return escaped(FIRST.bytes, Buffer.from(bytes).toString("latin1"));
+}
+
+function encodeArray(items: readonly unknown[], depth: number): string | InvalidTerm {
+  if (depth === KEY_NESTING_MAX)
+    return new InvalidTerm(`an array nested more than ${KEY_NESTING_MAX} deep`);
+  let encoded: string = FIRST.array;
+  for (let at = 0; at < items.length; at++) {
+    const item = encodeTerm(items[at], depth + 1);
+    if (item instanceof InvalidTerm)
+      return item === TOO_LARGE ? item : new InvalidTerm(`an array with ${item.problem}`);
+    encoded += item;
+    if (encoded.length > TERM_BYTES_MAX) return TOO_LARGE;
+  }
+  const isDense = Object.keys(items).length === items.length;
+  return isDense ? `${encoded}\0` : new InvalidTerm("an array with named properties");
+}
+
+function encodeFloat(first: string, value: number, ifNaN: string): string | InvalidTerm {
+  if (Number.isNaN(value)) return new InvalidTerm(ifNaN);
+  float.writeDoubleBE(value < 0 ? value : -Math.abs(value));
+  return first + (value < 0 ? inverted(float) : float).toString("latin1");
+}
+
+function encodeBigint(value: bigint): string | InvalidTerm {
+  const digits = value === 0n ? "" : (value < 0n ? -value : value).toString(16);
+  const length = Math.ceil(digits.length / 2);
+  if (length > TERM_BYTES_MAX) return TOO_LARGE;
+  const hex = length.toString(16).padStart(4, "0") + digits.padStart(2 * length, "0");
+  const bytes = Buffer.from(hex, "hex");
+  return value < 0n
+    ? `\x03${inverted(bytes).toString("latin1")}`
+    : `\x04${bytes.toString("latin1")}`;
+}
+
+function inverted(bytes: Buffer): Buffer {
+  return Buffer.from(bytes.map((byte) => ~byte));
+}
+
+function escaped(first: string, bytes: string): string {
+  return `${first}${bytes.replaceAll("\0", "\0\xff")}\0`;
+}
+
+/** UTF-8, in which a lone surrogate takes three bytes like its neighbouring code points. */
+function wtf8(text: string): string {
+  if (ASCII.test(text)) return text;
+  const parts = text.split(/(\p{Surrogate})/u).map((part, at) => {
+    if (at % 2 === 0) return Buffer.from(part).toString("latin1");
+    const unit = part.charCodeAt(0);
+    return String.fromCharCode(0xed, 0x80 | ((unit >> 6) & 0x3f), 0x80 | (unit & 0x3f));
+  });
+  return parts.join("");
+}
