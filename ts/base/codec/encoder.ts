@@ -109,12 +109,13 @@ function encodeObject(w: Writer, value: object, e: Encoding, depth: number): voi
     return;
   }
   const kind = objectKind(value);
-  if (kind === "unclonable" || (kind === "plain" && lostSymbol(value) !== undefined)) {
+  const isPlain = kind === "plain" || kind === "array";
+  if (kind === "unclonable" || (isPlain && lostSymbol(value) !== undefined)) {
     e.drop(w, describeUnclonable(value));
     return;
   }
   const earlier = e.seen.visit(value);
-  objects += kind === "plain" || kind === "array" ? 1 : SPECIAL_OBJECTS;
+  objects += isPlain ? 1 : SPECIAL_OBJECTS;
   if (earlier >= 0) {
     writeByte(w, TAG.reference);
     writeVarint(w, earlier);

@@ -9,6 +9,7 @@ import {
   hasPrivateFields,
   hasPrivateState,
   hiddenProperty,
+  isBare,
   isNative,
   symbolProperty,
 } from "./private-state.ts";
@@ -94,8 +95,7 @@ export function objectKind(value: object): ObjectKind {
   if (Array.isArray(value))
     return prototype === Array.prototype || lostFromArray(value) === null ? "array" : "unclonable";
   // Each `types` check is a native call, so the prototype selects which to try first.
-  if (prototype === Date.prototype && types.isDate(value) && Object.keys(value).length === 0)
-    return "date";
+  if (prototype === Date.prototype && types.isDate(value) && isBare(value)) return "date";
   if (ArrayBuffer.isView(value)) {
     if (types.isSharedArrayBuffer(value.buffer) || isDetached(value)) return "unclonable";
     const isBytes = types.isUint8Array(value);
@@ -105,8 +105,7 @@ export function objectKind(value: object): ObjectKind {
   const builtIn = builtInKind(value);
   if (builtIn !== null) return lostPart(value, builtIn) === null ? builtIn : "unclonable";
   if (value instanceof UnsupportedRegExp) return "regexp";
-  if (types.isArrayBuffer(value)) return isDetached(value) ? "unclonable" : "arrayBuffer";
-  if (types.isBoxedPrimitive(value)) return types.isSymbolObject(value) ? "unclonable" : "boxed";
+  if (types.isArrayBuffer(value) || types.isSymbolObject(value)) return "unclonable";
   if (types.isKeyObject(value) || types.isExternal(value)) return "unclonable";
   if (UNTAGGED_CLASSES.some((ctor) => value instanceof ctor)) return "unclonable";
   if (!isPlatformObject(value)) return losesContent(value) ? "unclonable" : "plain";
@@ -119,6 +118,8 @@ const STORED_PROPERTIES = {
   map: [],
   set: [],
   date: [],
+  arrayBuffer: [],
+  boxed: ["length"],
   regexp: ["lastIndex"],
   error: ["name", "message", "stack", "cause"],
 } as const;
@@ -130,13 +131,16 @@ function builtInKind(value: object): BuiltInKind | null {
   if (types.isSet(value)) return "set";
   if (types.isDate(value)) return "date";
   if (types.isRegExp(value)) return "regexp";
+  if (types.isArrayBuffer(value)) return isDetached(value) ? null : "arrayBuffer";
+  if (types.isBoxedPrimitive(value)) return types.isSymbolObject(value) ? null : "boxed";
   return types.isNativeError(value) && !(value instanceof DOMException) ? "error" : null;
 }
 
 /** Names what the application has added to a built-in type, and its encoding has no place for. */
 function lostPart(value: object, kind: BuiltInKind): string | null {
   if (losesFields(value)) return "private state";
-  const name = usesLegacyRules() ? undefined : extraProperty(value, STORED_PROPERTIES[kind]);
+  if (usesLegacyRules()) return null;
+  const name = extraProperty(value, STORED_PROPERTIES[kind]);
   return name === undefined ? null : `the property ${clip(String(name))}`;
 }
 
@@ -149,8 +153,8 @@ function lostFromArray(array: readonly unknown[]): string | null {
 }
 
 function lostFromView(view: ArrayBufferView): string | null {
-  if (isBuiltInView(view) || usesLegacyRules()) return null;
-  if (hasPrivateFields(view)) return "private state";
+  if (usesLegacyRules()) return null;
+  if (!isBuiltInView(view) && hasPrivateFields(view)) return "private state";
   return hasNamedProperties(view) ? "properties of its own" : null;
 }
 
@@ -221,7 +225,7 @@ function losesContent(value: object): boolean {
   return isInstance(value) && !usesLegacyRules() && hasPrivateState(value);
 }
 
-/** Finds data that a plain object has under a symbol. Too costly to be part of `objectKind`. */
+/** Finds data that a plain object or array has under a symbol. Too costly to be part of `objectKind`. */
 export function lostSymbol(plain: object): symbol | undefined {
   return usesLegacyRules() ? undefined : symbolProperty(plain);
 }
@@ -233,7 +237,7 @@ export function describeUnclonable(value: unknown): string {
   if (types.isProxy(value)) return `${kind} (pass the object that it wraps)`;
   const lost = lostAddition(value);
   if (lost !== null) return `${kind} with ${lost} (copy what you need into a plain object)`;
-  const symbol = isInstance(value) ? undefined : lostSymbol(value);
+  const symbol = isInstance(value) && !Array.isArray(value) ? undefined : lostSymbol(value);
   if (symbol !== undefined)
     return `${kind} with the property ${clip(String(symbol))} (give it a string name or remove it)`;
   if (isPlatformObject(value) || !losesContent(value)) return kind;

@@ -3,7 +3,7 @@
  * arguments and results. It is equivalent to encoding and decoding.
  */
 import { isPrimitive } from "./kind.ts";
-import { symbolProperty } from "./private-state.ts";
+import { isBare, symbolProperty } from "./private-state.ts";
 import { SeenObjects } from "./seen.ts";
 import { detachString } from "./text.ts";
 
@@ -36,7 +36,7 @@ class PlainCopier {
     const prototype: unknown = Object.getPrototypeOf(value);
     if (prototype === Object.prototype) return this.plain(value as Record<string, unknown>, depth);
     if (prototype === Array.prototype && Array.isArray(value)) return this.array(value, depth);
-    const isDate = depth > 0 && prototype === OwnDate.prototype && Object.keys(value).length === 0;
+    const isDate = depth > 0 && prototype === OwnDate.prototype && isBare(value);
     return isDate ? copyOfDate(value as Date) : undefined;
   }
 
@@ -60,7 +60,7 @@ class PlainCopier {
   /** See `encodeArray` for how holes and named properties are found. */
   private array(items: unknown[], depth: number): object | undefined {
     this.partsLeft -= items.length;
-    if (this.partsLeft < 0) return undefined;
+    if (this.partsLeft < 0 || symbolProperty(items) !== undefined) return undefined;
     const copy: unknown[] = Object.values(items);
     if (copy.length !== items.length || items.includes(undefined)) return undefined;
     for (let at = 0; at < copy.length; at++) {

@@ -63,7 +63,16 @@ export function extraProperty(
   object: object,
   stored: readonly PropertyKey[],
 ): string | symbol | undefined {
-  return Reflect.ownKeys(object).find((name) => !stored.includes(name) && holdsData(object, name));
+  // The first properties of a boxed string are its characters.
+  const skipped = types.isStringObject(object) ? object.length : 0;
+  return Reflect.ownKeys(object).find(
+    (name, at) => at >= skipped && !stored.includes(name) && holdsData(object, name),
+  );
+}
+
+/** Whether an object has no own properties at all. */
+export function isBare(object: object): boolean {
+  return Reflect.ownKeys(object).length === 0;
 }
 
 /** Finds data that an array has under a symbol or a non-enumerable name. */

@@ -1,6 +1,7 @@
 /** The numbering of typed array and error classes. It is stored, so the lists are append-only. */
 
 import { isDeepStrictEqual } from "node:util";
+import { symbolProperty } from "./private-state.ts";
 
 type ViewMaker = new (buffer: ArrayBuffer, byteOffset?: number, length?: number) => ArrayBufferView;
 
@@ -78,16 +79,19 @@ export function isBuiltInView(view: ArrayBufferView): boolean {
   return BUILT_IN_PROTOTYPES.has(Object.getPrototypeOf(view));
 }
 
+const LISTED_ELEMENTS_MAX = 128;
+
 /**
- * Whether a view has enumerable properties besides its elements. Listing its keys would make a
- * string of every index, so it is compared with a bare view of the same memory. That still takes a
- * microsecond or more, which is too slow for every Buffer.
+ * Whether a view has enumerable properties besides its elements. Listing them takes time for each
+ * element, so a long view is compared with a bare one of the same memory, in about a microsecond.
  */
 export function hasNamedProperties(view: ArrayBufferView): boolean {
   const { buffer, byteOffset, byteLength } =
     typedArrayTag.call(view) === undefined ? ofDataView : ofTypedArray;
   const { make, unit } = VIEWS[viewKind(view)] ?? { make: Uint8Array as ViewMaker, unit: 1 };
   const length = (byteLength.call(view) as number) / unit;
+  if (length <= LISTED_ELEMENTS_MAX && byteLength === ofTypedArray.byteLength)
+    return Object.values(view).length > length || symbolProperty(view) !== undefined;
   const bare = new make(buffer.call(view) as ArrayBuffer, byteOffset.call(view) as number, length);
   return !isDeepStrictEqual(view, Object.setPrototypeOf(bare, Object.getPrototypeOf(view)));
 }

@@ -79,6 +79,10 @@ test.each([
   [Object.assign(new (class extends Date {})(), { zone: "CET" }), "zone"],
   [Object.assign(new Date(0), { zone: "CET" }), "zone"],
   [Object.defineProperty(new (class extends Array {})(), "total", { value: 3 }), "total"],
+  [Object.defineProperty(new Date(0), "zone", { value: "CET" }), "zone"],
+  [Object.assign(new Date(0), { [Symbol("zone")]: "CET" }), "Symbol(zone)"],
+  [Object.assign(new ArrayBuffer(4), { mime: "a" }), "mime"],
+  [Object.assign(Object("ab"), { language: "en" }), "language"],
 ])("rejects %s with the property %s", (value, name) => {
   expect(() => copyValue({ value })).toThrow(`with the property ${name} (copy what you need`);
 });
@@ -93,6 +97,24 @@ test.each(["Uint8Array", "Float32Array", "DataView"])(
     expect(copyValue(value).byteLength).toBe(value.byteLength);
   },
 );
+
+test.each([0, 16, 128, 129, 100_000])("rejects a view of %i elements with a property", (length) => {
+  for (const name of ["mime", Symbol("mime")]) {
+    const memory = new ArrayBuffer(length);
+    for (const view of [Buffer.alloc(length), new Float64Array(length), new DataView(memory)]) {
+      expect(copyValue(view)).toEqual(view);
+      const value = { file: Object.assign(view, { [name]: "image/png" }) };
+      expect(() => copyValue(value)).toThrow(/value\.file is .* with properties of its own/);
+    }
+  }
+});
+
+test("rejects an array with data under a symbol", () => {
+  const value = { rows: Object.assign([1, 2], { [Symbol("total")]: 7 }) };
+  const expected = "value.rows is an array with the property Symbol(total)";
+  expect(() => copyValue(value)).toThrow(expected);
+  expect(() => encodeValue(value)).toThrow(expected);
+});
 
 test("copies a class whose only private field is static", () => {
   const body = "x = 1; static #made = 0; static made() { return Id.#made }";
