@@ -4,8 +4,14 @@ import type { DirectoryState } from "../directory/state.ts";
 import { isTransfer } from "../directory/workflow.ts";
 import type { FleetGroup } from "../placement/group.ts";
 import { type FleetState, groupById } from "../placement/state.ts";
+import { withPreferredFirst } from "../placement/targets.ts";
 import { automaticKeyspaces } from "./cluster-load.ts";
 import { ableLeaders } from "./spread-leaders.ts";
+
+/** A group's first voter, counting a preference that balancing has yet to apply. */
+function plannedLeader({ preferred, members }: FleetGroup): number[] {
+  return withPreferredFirst(preferred, members).slice(0, 1);
+}
 
 /**
  * The leader of the shard that this one is split from, or else the voter that leads the most
@@ -22,7 +28,7 @@ export function firstLeader(
   const able = ableLeaders(fleet, null);
   const amongVoters = (groups: readonly (FleetGroup | undefined)[]) =>
     groups
-      .flatMap((other) => (other && other.id !== group.id ? other.members.slice(0, 1) : []))
+      .flatMap((other) => (other && other.id !== group.id ? plannedLeader(other) : []))
       .filter((node) => able.has(node) && group.members.includes(node));
   const [sender] = amongVoters(
     [...directory.workflows.values()]
