@@ -50,17 +50,33 @@ export type {
 } from "../config/options/call-options.ts";
 export type { ClientOptions } from "../config/options/client-options.ts";
 export {
+  type DeepReadonly,
+  type DeepWritable,
+  defineModel,
+  type Model,
+  type ModelContext,
+  type ModelDefinition,
+  type ModelFunctions,
+  type ModelQueryContext,
+} from "../config/options/define-model.ts";
+export {
   type ArgumentOf,
   type CalledAs,
+  type CallOf,
   type CommandFunction,
   defineValue,
   type ExactCall,
   type ExactEntries,
   type ExactList,
+  type MethodsOf,
+  type ModuleOptions,
   type NamedCall,
+  type NamedCalls,
   type QueryFunction,
+  type ResultOf,
   type RetOf,
 } from "../config/options/define-value.ts";
+export type { HookOrOptions, KeyspaceOptions } from "../config/options/keyspace-options.ts";
 export type {
   ClearOptions,
   KeyRangeOptions,
@@ -93,7 +109,7 @@ export type {
   RunningAdminServer,
   RunningDashboard,
 } from "./api/raft-fleet.ts";
-export type { GivenModule, Policy, RaftKVFunctions } from "./api/raft-kv.ts";
+export type { GivenModule, HookOf, KeyspaceOf, Policy, RaftKVFunctions } from "./api/raft-kv.ts";
 export type {
   AtomicOperation,
   CallResult,

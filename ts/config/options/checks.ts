@@ -59,7 +59,7 @@ export function checkModule(module: unknown, hook: unknown): void {
     checkFunctions("ValuePerKey module", module, ["command", "query"]);
     checkFlag("copies", "a ValuePerKey module", module);
     if (hook === null || hook === undefined) return;
-    checkHook("LeaderHook", hook, [...HOOKS, "onValueExpired", "onAlarm"]);
+    checkHook("LeaderHook", hook, KEYSPACE_HOOKS);
     checkFlag("untilDone", "a LeaderHook", hook);
   });
 }
@@ -169,6 +169,9 @@ const HOOKS = [
   "onFollowerRemoved",
   "onRestoredFromFiles",
 ] as const;
+
+/** The callbacks of a `LeaderHook`. */
+export const KEYSPACE_HOOKS: readonly string[] = [...HOOKS, "onValueExpired", "onAlarm"];
 
 function checkHook(subject: string, hook: unknown, names: readonly string[]): void {
   if (!isRecord(hook) && typeof hook !== "function") {

@@ -12,6 +12,7 @@ import type {
 } from "../../shard/module/module.ts";
 import type { CallOptions, CommandOptions } from "./call-options.ts";
 import type { ListEntry, ListOptions, ListPage } from "./list-options.ts";
+import type { WaitOptions } from "./wait-options.ts";
 
 /** A named command: `ValuePerKey.command` with its own argument type. */
 export type CommandFunction<Value, Key> = (
@@ -96,6 +97,63 @@ export type ExactEntries<Key, Queries> = {
   ? Each
   : never;
 
+/** The result of the function that a call names. */
+export type ResultOf<Functions, Call> = RetOf<
+  Functions[(Call extends string ? Call : keyof Call) & keyof Functions]
+>;
+
+/** Every valid call of these functions. */
+export type CallOf<Functions> = {
+  [Name in keyof Functions]: NamedCall<Name, Functions[Name]>;
+}[keyof Functions];
+
+/** Named functions as methods. Each takes the function's argument, and then the call's options. */
+export type MethodsOf<Functions, Missing, Options> = {
+  readonly [Name in keyof Functions]: (
+    ...input: Name extends NamedCall<Name, Functions[Name]>
+      ? [NamedCall<Name, Functions[Name]>] extends [Name]
+        ? [arg?: undefined, options?: Options]
+        : [arg?: ArgumentOf<Functions[Name]>, options?: Options]
+      : [arg: ArgumentOf<Functions[Name]>, options?: Options]
+  ) => Promise<RetOf<Functions[Name]> | Missing>;
+};
+
+/** The methods that a module with named functions adds to its keyspace, or types more exactly. */
+export interface NamedCalls<Key, Commands, Queries> {
+  readonly command: ExactCall<Key, Commands, never, CommandOptions>;
+  readonly query: ExactCall<Key, Queries, undefined>;
+  readonly list: ExactList<Key, Queries>;
+  readonly entries: ExactEntries<Key, Queries>;
+  /** See `Keyspace.waitFor`. */
+  waitFor<const Call extends CallOf<Queries>>(
+    key: Key,
+    arg: Call,
+    condition: (answer: ResultOf<Queries, Call> | undefined) => unknown,
+    options?: WaitOptions<ResultOf<Queries, Call> | undefined>,
+  ): Promise<ResultOf<Queries, Call> | undefined>;
+  /**
+   * Returns the commands and queries of one key as methods. It makes no call itself.
+   *
+   * @param key - The key, which need not exist.
+   * @returns Methods that take the function's argument, and the options of `command` or `query`.
+   * @example
+   * ```ts
+   * await counters.at("sales").add(1, { id: "order-17" });
+   * ```
+   */
+  at(
+    key: Key,
+  ): MethodsOf<Commands, never, CommandOptions> & MethodsOf<Queries, undefined, CallOptions>;
+  /** Types the results of calls in transactions. It never exists at run time. */
+  readonly "~functions"?: { readonly command: Commands; readonly query: Queries };
+}
+
+/** The options that `defineValue` and `defineModel` pass on to the module as they are. */
+export type ModuleOptions<Value, Key> = Pick<
+  ValuePerKey<Value, Key>,
+  "kind" | "version" | "copies" | "resolveRestoreConflict"
+>;
+
 /** Carries a module's call signatures for the compiler. The property never exists at run time. */
 export interface CalledAs<Calls> {
   readonly "~calls"?: Calls;
@@ -107,9 +165,9 @@ export interface CalledAs<Calls> {
  * `keyspace.query(key, "total")`. For type inference, annotate every argument, and the value and
  * key where they first occur.
  *
- * @param functions - The named commands and queries, and an optional alarm handler.
+ * @param functions - The named commands and queries, and the optional members of `ValuePerKey`.
  * @returns A module for `RaftKV.openKeyspace`.
- * @throws `INVALID_MODULE`, synchronously, if a member is not a function.
+ * @throws `INVALID_MODULE`, synchronously, if a member is unknown or is not a function.
  * @example
  * ```ts
  * const Counter = defineValue({
@@ -125,32 +183,27 @@ export interface CalledAs<Calls> {
  * });
  * ```
  */
-export function defineValue<Value, Key, Commands, Queries>(functions: {
-  readonly commands: Commands & Readonly<Record<string, CommandFunction<Value, Key>>>;
-  readonly queries: Queries & Readonly<Record<string, QueryFunction<Value, Key>>>;
-  /** The alarm handler. See `ValuePerKey.alarm`. */
-  readonly alarm?: NonNullable<ValuePerKey<Value, Key>["alarm"]>;
-  /** See `ValuePerKey.copies`. */
-  readonly copies?: boolean | undefined;
-  /** See `ValuePerKey.version`. */
-  readonly version?: string | number | undefined;
-}): ValuePerKey<
+export function defineValue<Value, Key, Commands, Queries>(
+  functions: ModuleOptions<Value, Key> & {
+    readonly commands: Commands & Readonly<Record<string, CommandFunction<Value, Key>>>;
+    readonly queries: Queries & Readonly<Record<string, QueryFunction<Value, Key>>>;
+    /** The alarm handler. See `ValuePerKey.alarm`. */
+    readonly alarm?: NonNullable<ValuePerKey<Value, Key>["alarm"]>;
+  },
+): ValuePerKey<
   Value,
   Key,
-  { [Name in keyof Commands]: NamedCall<Name, Commands[Name]> }[keyof Commands],
+  CallOf<Commands>,
   RetOf<Commands[keyof Commands]>,
-  { [Name in keyof Queries]: NamedCall<Name, Queries[Name]> }[keyof Queries],
+  CallOf<Queries>,
   RetOf<Queries[keyof Queries]>
 > &
-  CalledAs<{
-    readonly command: ExactCall<Key, Commands, never, CommandOptions>;
-    readonly query: ExactCall<Key, Queries, undefined>;
-    readonly list: ExactList<Key, Queries>;
-    readonly entries: ExactEntries<Key, Queries>;
-    /** Types the results of calls in transactions. It never exists at run time. */
-    readonly "~functions"?: { readonly command: Commands; readonly query: Queries };
-  }> {
-  return validateInput("INVALID_MODULE", "The module", () => new NamedModule(functions)) as never;
+  CalledAs<NamedCalls<Key, Commands, Queries>> {
+  return validateInput(
+    "INVALID_MODULE",
+    "The module",
+    () => new NamedModule(readDefinition("defineValue", functions)),
+  ) as never;
 }
 
 /** Validates calls before they are sent. */
@@ -159,7 +212,7 @@ export interface CallCheck {
   check(call: unknown): void;
 }
 
-/** The call validators of a `defineValue` module, or `undefined` for other modules. */
+/** The call validators of a module with named functions, or `undefined` for other modules. */
 export function callChecks(
   module: ValuePerKey,
 ): { readonly commands: CallCheck; readonly queries: CallCheck } | undefined {
@@ -167,8 +220,8 @@ export function callChecks(
 }
 
 /** A module's commands and queries by name, for comparing the code of nodes. */
-export function functionsOf(module: ValuePerKey): (readonly [name: unknown, run: unknown])[] {
-  if (module instanceof NamedModule) return [...module.commands.byName, ...module.queries.byName];
+export function functionsOf(module: ValuePerKey): Source[] {
+  if (module instanceof NamedModule) return [...module.sources];
   return Object.entries({ command: module.command, query: module.query });
 }
 
@@ -180,27 +233,82 @@ type Run<Outcome> = (
   context: CommandContext,
 ) => Outcome;
 
-/** The module that `defineValue` returns. */
-class NamedModule implements ValuePerKey {
+/** A function that the application wrote, with its name. */
+type Source = readonly [name: unknown, run: unknown];
+
+/** A function of a definition whose signature is not known yet. */
+export type AnyFunction = (...input: unknown[]) => unknown;
+
+/** The checked argument of `defineValue` or `defineModel`. */
+export interface Definition {
+  readonly commands: ReadonlyMap<string, AnyFunction>;
+  readonly queries: ReadonlyMap<string, AnyFunction>;
+  /** The optional functions, such as `alarm`. */
+  readonly callbacks: Readonly<Record<string, AnyFunction>>;
+  /** The other members, which `openKeyspace` validates. */
+  readonly settings: Readonly<Record<string, unknown>>;
+}
+
+const CALLBACKS = ["alarm", "resolveRestoreConflict"];
+const SETTINGS = ["kind", "version", "copies", "indexes"];
+
+/** Checks the members of a definition, so that none is ignored. @throws `INVALID_MODULE` */
+export function readDefinition(
+  caller: string,
+  given: unknown,
+  furtherCallbacks: readonly string[] = [],
+  defaultQueries?: object,
+): Definition {
+  const members = Object(given) as Readonly<Record<string, unknown>>;
+  const callbackNames = [...furtherCallbacks, ...CALLBACKS];
+  const known = ["commands", "queries", ...callbackNames, ...SETTINGS];
+  const defined = (names: readonly string[]) =>
+    names.flatMap((name) => (members[name] === undefined ? [] : [[name, members[name]] as const]));
+  const own = isRecord(given) ? defined(Object.keys(given)) : [];
+  const unknown = own.find(([name]) => !known.includes(name));
+  if (unknown !== undefined) {
+    throw new RaftKVError("INVALID_MODULE", noSuchName(`${caller} option`, unknown[0], known));
+  }
+  const commands = readFunctions(caller, "command", members.commands);
+  const queries = readFunctions(caller, "query", members.queries ?? defaultQueries);
+  const callbacks = defined(callbackNames);
+  for (const [name, callback] of callbacks) {
+    if (typeof callback === "function") continue;
+    const message = `The ${name} passed to ${caller} must be a function, not ${describeInput(callback)}.`;
+    throw new RaftKVError("INVALID_MODULE", message);
+  }
+  return {
+    commands,
+    queries,
+    callbacks: Object.fromEntries(callbacks) as Definition["callbacks"],
+    settings: Object.fromEntries(defined(SETTINGS)),
+  };
+}
+
+function readFunctions(caller: string, kind: string, given: unknown): Map<string, AnyFunction> {
+  const functions = isRecord(given) ? Object.entries(given) : [];
+  const wrong = functions.find(([, it]) => typeof it !== "function");
+  if (isRecord(given) && wrong === undefined) return new Map(functions as [string, AnyFunction][]);
+  const problem = wrong
+    ? `${wrong[0]} is ${describeInput(wrong[1])}`
+    : `it is ${describeInput(given)}`;
+  const message = `${caller} takes an object with a function for each ${kind}: ${problem}.`;
+  throw new RaftKVError("INVALID_MODULE", message);
+}
+
+/** The module that `defineValue` and `defineModel` return. */
+export class NamedModule implements ValuePerKey {
   readonly commands: Functions<CommandOutcome<unknown, unknown>>;
   readonly queries: Functions<QueryOutcome<unknown>>;
-  readonly alarm?: NonNullable<ValuePerKey["alarm"]>;
-  readonly copies: boolean | undefined;
-  readonly version: ValuePerKey["version"];
+  /** What the application wrote, which differs from what runs if that is a wrapper. */
+  readonly sources: readonly Source[];
 
-  constructor(given: unknown) {
-    const members = Object(given) as Readonly<Record<string, unknown>>;
-    const { commands, queries, alarm, copies, version } = members;
+  constructor(definition: Definition, sources?: readonly Source[]) {
+    const { commands, queries, callbacks, settings } = definition;
     this.commands = new Functions("command", commands);
     this.queries = new Functions("query", queries);
-    this.copies = copies as boolean | undefined;
-    this.version = version as ValuePerKey["version"];
-    if (alarm === undefined) return;
-    if (typeof alarm !== "function") {
-      const message = `The alarm passed to defineValue must be a function, not ${describeInput(alarm)}.`;
-      throw new RaftKVError("INVALID_MODULE", message);
-    }
-    this.alarm = alarm as NonNullable<ValuePerKey["alarm"]>;
+    this.sources = sources ?? [...commands, ...queries];
+    Object.assign(this, callbacks, settings);
   }
 
   command: Run<CommandOutcome<unknown, unknown>> = (value, size, key, call, context) =>
@@ -216,18 +324,9 @@ class Functions<Outcome> implements CallCheck {
   /** A `Map`, so that inherited names such as `constructor` do not match. */
   readonly byName: ReadonlyMap<unknown, Run<Outcome>>;
 
-  constructor(kind: "command" | "query", given: unknown) {
+  constructor(kind: "command" | "query", byName: ReadonlyMap<string, AnyFunction>) {
     this.kind = kind;
-    const functions = isRecord(given) ? Object.entries(given) : [];
-    const wrong = functions.find(([, it]) => typeof it !== "function");
-    if (!isRecord(given) || wrong !== undefined) {
-      const problem = wrong
-        ? `${wrong[0]} is ${describeInput(wrong[1])}`
-        : `it is ${describeInput(given)}`;
-      const message = `defineValue takes an object with a function for each ${kind}: ${problem}.`;
-      throw new RaftKVError("INVALID_MODULE", message);
-    }
-    this.byName = new Map(functions as [string, Run<Outcome>][]);
+    this.byName = byName as ReadonlyMap<unknown, Run<Outcome>>;
   }
 
   /** The function that a call in the log names. */

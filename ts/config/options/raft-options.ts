@@ -88,19 +88,22 @@ export function checkGroupOptions(
   return changed;
 }
 
+/** The names in `RaftOptions`. */
+export const RAFT_OPTION_NAMES: readonly string[] = [
+  "replicas",
+  ...OVERRIDE_NAMES,
+  "checkDeterminism",
+  "expiry",
+  "localReads",
+  "ordered",
+];
+
 /** Validates a keyspace's `RaftOptions`. @throws `INVALID_OPTION` */
 export function checkRaftOptions(options: unknown): void {
   if (options === undefined) return;
   validateInput("INVALID_OPTION", "The options of a keyspace's groups", () => {
     if (!isRecord(options)) throw invalidOption("raftOptions", options, "an object");
-    checkNames("option of a keyspace's groups", options, [
-      "replicas",
-      ...OVERRIDE_NAMES,
-      "checkDeterminism",
-      "expiry",
-      "localReads",
-      "ordered",
-    ]);
+    checkNames("option of a keyspace's groups", options, RAFT_OPTION_NAMES);
     for (const name of ["checkDeterminism", "localReads", "ordered"]) {
       const flag = options[name];
       if (flag !== undefined && typeof flag !== "boolean") {

@@ -61,7 +61,7 @@ export type NodeOrClient = NodeLifecycle | ClientConnection;
 const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
 
 /** A handle to a keyspace, typed by its module. Obtain one from `RaftKV.openKeyspace`. */
-export class Keyspace<K, Command, Ret, Query, QueryRet> {
+export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   /** The keyspace's name. */
   readonly name: string;
   private readonly endpoint: NodeOrClient;
@@ -436,7 +436,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet> {
    * }
    * ```
    */
-  watch<Value = unknown>(options: WatchOptions<K> = {}): Watch<K, Value> {
+  watch<Watched = Value>(options: WatchOptions<K> = {}): Watch<K, Watched> {
     const plan = checkWatchOptions(options, this.name);
     try {
       this.findIfKnown();

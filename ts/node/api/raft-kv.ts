@@ -7,7 +7,7 @@ import { copyValue } from "../../base/codec/value.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { SplitMergePolicy, type SplitMergePolicyInput } from "../../base/policy.ts";
+import type { SplitMergePolicy, SplitMergePolicyInput } from "../../base/policy.ts";
 import { checkArguments } from "../../base/validation.ts";
 import { DEFAULT_CALL, inTurn, refuse } from "../../calls/call.ts";
 import { scheduleModule } from "../../calls/schedules/module.ts";
@@ -31,7 +31,12 @@ import {
   checkModuleVersion,
   checkPolicy,
 } from "../../config/options/checks.ts";
-import type { CalledAs } from "../../config/options/define-value.ts";
+import { type CalledAs, NamedModule } from "../../config/options/define-value.ts";
+import {
+  type HookOrOptions,
+  type Opening,
+  readOpening,
+} from "../../config/options/keyspace-options.ts";
 import type { ListOptions, ListPage } from "../../config/options/list-options.ts";
 import {
   checkGroupOptions,
@@ -51,6 +56,7 @@ import {
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
+import { NamedKeyspace } from "./named-keyspace.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";
 import { AtomicOperation, Transaction } from "./transactions.ts";
 
@@ -66,6 +72,40 @@ export type GivenModule<Module, K, Calls, Plain> = (
   | PlainModule<Plain>
 ) &
   KeyRefusal<K>;
+
+/**
+ * The type of the handle that `openKeyspace` returns for a module.
+ *
+ * @example
+ * ```ts
+ * const sell = (sales: KeyspaceOf<typeof Counter>) => sales.at("today").add(1);
+ * ```
+ */
+export type KeyspaceOf<Module> =
+  Module extends ValuePerKey<
+    infer Value,
+    infer K,
+    infer Command,
+    infer Ret,
+    infer Query,
+    infer QueryRet
+  >
+    ? (Module extends CalledAs<infer Calls> ? Calls : unknown) &
+        Keyspace<K, Command, Ret, Query, QueryRet, Value>
+    : never;
+
+/** The type of a hook for a module. */
+export type HookOf<Module> =
+  Module extends ValuePerKey<
+    infer Value,
+    infer K,
+    infer Command,
+    infer Ret,
+    infer Query,
+    infer QueryRet
+  >
+    ? LeaderHook<Value, K, Command, Ret, Query, QueryRet>
+    : never;
 
 /**
  * Manages keyspaces, and runs commands and queries on their keys.
@@ -84,15 +124,7 @@ export class RaftKVFunctions {
     this.transactions = new NodeTransactionHost(endpoint, {
       keyspace: (name) => this.keyspace(name),
       openIds: (hosted) =>
-        this.open(
-          "open",
-          TRANSACTION_IDS_KEYSPACE,
-          transactionIdsModule,
-          null,
-          SplitMergePolicy.automatic,
-          undefined,
-          hosted,
-        ),
+        this.open("open", TRANSACTION_IDS_KEYSPACE, transactionIdsModule, readOpening(), hosted),
     });
   }
 
@@ -117,9 +149,10 @@ export class RaftKVFunctions {
    *
    * @param name - Letters, digits, `_`, `.` and `-`.
    * @param module - The commands and queries on one key's value.
-   * @param hook - Callbacks that run on a shard's leader, or `null`.
-   * @param policy - When shards split and merge. Default: `SplitMergePolicy.automatic`.
-   * @param raftOptions - Replica count, durability, default TTL, local reads and ordering.
+   * @param options - The hook, sharding policy, replica count, durability, default TTL, local reads
+   *   and ordering. In RaftKV's positional form, only the hook or `null`.
+   * @param policy - In the positional form, when shards split and merge.
+   * @param raftOptions - In the positional form, the remaining options.
    * @returns A typed handle, once the keyspace can serve.
    * @throws `ALREADY_REGISTERED` if the name is taken.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
@@ -127,12 +160,12 @@ export class RaftKVFunctions {
   async registerKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
     name: string,
     module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
-    hook: LeaderHook<Value, K, Command, Ret, Query, QueryRet> | null = null,
-    policy: Policy = SplitMergePolicy.automatic,
+    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>>,
+    policy?: Policy,
     raftOptions?: RaftOptions,
-  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
-    await this.open("register", name, module, hook, policy, raftOptions);
-    return new Keyspace(name, this.endpoint) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet, Value>> {
+    await this.open("register", name, module, readOpening(options, policy, raftOptions));
+    return this.handle(name, module);
   }
 
   /**
@@ -151,28 +184,29 @@ export class RaftKVFunctions {
    *
    * @param name - Letters, digits, `_`, `.` and `-`.
    * @param module - The commands and queries on one key's value.
-   * @param hook - Callbacks that run on a shard's leader, or `null`.
-   * @param policy - When shards split and merge. Default: `SplitMergePolicy.automatic`.
-   * @param raftOptions - Replica count, durability, default TTL, local reads and ordering.
+   * @param options - The hook, sharding policy, replica count, durability, default TTL, local reads
+   *   and ordering. In RaftKV's positional form, only the hook or `null`.
+   * @param policy - In the positional form, when shards split and merge.
+   * @param raftOptions - In the positional form, the remaining options.
    * @returns A typed handle to the keyspace.
    * @throws `NO_LEADER` if no shard can serve.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
    * @example
    * ```ts
-   * // See `defineValue` for `Counter`.
-   * const counters = await RaftKV.openKeyspace("counters", Counter);
-   * await counters.command("sales", { add: 1 });
+   * // See `defineModel` for `Counter`.
+   * const counters = await RaftKV.openKeyspace("counters", Counter, { ordered: true });
+   * await counters.at("sales").add(1);
    * ```
    */
   async openKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
     name: string,
     module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
-    hook: LeaderHook<Value, K, Command, Ret, Query, QueryRet> | null = null,
-    policy: Policy = SplitMergePolicy.automatic,
+    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>>,
+    policy?: Policy,
     raftOptions?: RaftOptions,
-  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
-    await this.open("open", name, module, hook, policy, raftOptions);
-    return new Keyspace(name, this.endpoint) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet, Value>> {
+    await this.open("open", name, module, readOpening(options, policy, raftOptions));
+    return this.handle(name, module);
   }
 
   /**
@@ -180,20 +214,22 @@ export class RaftKVFunctions {
    *
    * @param name - The keyspace, which need not exist yet.
    * @param module - The commands and queries on one key's value.
-   * @param hook - Callbacks that run on a shard's leader, or `null`.
-   * @param options - Only `expiry` and `localReads` apply.
+   * @param options - As for `openKeyspace`, but only `hook`, `expiry` and `localReads` apply. In the
+   *   positional form, only the hook or `null`.
+   * @param raftOptions - In the positional form, the remaining options.
    * @returns A typed handle to the keyspace.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE` or `INVALID_OPTION`.
    */
   async bindKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
     name: string,
     module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
-    hook: LeaderHook<Value, K, Command, Ret, Query, QueryRet> | null = null,
-    options?: RaftOptions,
-  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet>> {
+    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>>,
+    raftOptions?: RaftOptions,
+  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet, Value>> {
     checkKeyspaceName(name);
+    const { hook, policy, raftOptions: own } = readOpening(options, undefined, raftOptions);
     checkModule(module, hook);
-    const own = copyOptions(options);
+    checkPolicy(policy);
     checkRaftOptions(own);
     await inTurn(async () => {
       const { endpoint } = this;
@@ -207,7 +243,7 @@ export class RaftKVFunctions {
         await (await endpoint.service()).syncIfRemoved(name);
       await this.bind(name, module, hook, own);
     });
-    return new Keyspace(name, this.endpoint) as Calls & Keyspace<K, Command, Ret, Query, QueryRet>;
+    return this.handle(name, module);
   }
 
   /**
@@ -220,7 +256,7 @@ export class RaftKVFunctions {
    */
   async openSchedules(name: string, options: SchedulesOptions = {}): Promise<Schedules> {
     const { lease } = checkSchedulesOptions(options);
-    const keyspace = await this.openKeyspace(name, scheduleModule, null, ONE_SHARD);
+    const keyspace = await this.openKeyspace(name, scheduleModule, { policy: ONE_SHARD });
     const { endpoint } = this;
     // For a client, the member that opened the keyspace has marked it.
     if (!endpoint.isClient) await markSchedules(endpoint.adminPorts(), name);
@@ -530,6 +566,15 @@ export class RaftKVFunctions {
     return this.keyspace(keyspace).shards();
   }
 
+  /** The caller's signature supplies the handle's type. */
+  private handle(name: string, module: unknown): never {
+    const { endpoint } = this;
+    const isNamed = module instanceof NamedModule;
+    return (
+      isNamed ? new NamedKeyspace(name, endpoint, module) : new Keyspace(name, endpoint)
+    ) as never;
+  }
+
   private keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown> {
     const known = this.opened.get(name);
     if (known !== undefined) return known;
@@ -555,12 +600,9 @@ export class RaftKVFunctions {
     mode: OpenRequest["mode"],
     name: string,
     module: unknown,
-    hook: unknown,
-    givenPolicy: Policy,
-    givenOptions: RaftOptions | undefined,
+    { hook, policy, raftOptions }: Opening,
     hosted?: BuiltInId,
   ): Promise<void> {
-    const [policy, raftOptions] = [copyOptions(givenPolicy), copyOptions(givenOptions)];
     const access = await this.endpoint.access();
     checkKeyspaceName(name);
     checkModule(module, hook);

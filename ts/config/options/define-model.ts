@@ -1,0 +1,286 @@
+/** Models: modules whose commands change an object in place and return only their result. */
+import { isPromise } from "node:util/types";
+import type { Key } from "../../base/codec/key.ts";
+import { copyValue } from "../../base/codec/value.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { validateInput } from "../../base/validation.ts";
+import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
+import type { CommandContext, ValuePerKey } from "../../shard/module/module.ts";
+import {
+  type AnyFunction,
+  type CalledAs,
+  type CallOf,
+  type Definition,
+  type ModuleOptions,
+  type NamedCalls,
+  NamedModule,
+  type RetOf,
+  readDefinition,
+} from "./define-value.ts";
+
+/** The last argument of a model's query. It is valid only during the call. */
+export interface ModelQueryContext<K = Key>
+  extends Readonly<Pick<CommandContext, "now" | "random" | "endsAt">> {
+  /** The key of the value. */
+  readonly key: K;
+  /** `false` if the key was missing, so that the value comes from `initial`. */
+  readonly exists: boolean;
+}
+
+/** The last argument of a model's command or alarm handler. It is valid only during the call. */
+export interface ModelContext<K = Key>
+  extends CommandContext,
+    Pick<ModelQueryContext<K>, "key" | "exists"> {
+  /** Deletes the key when the function returns. A missing key stays missing. */
+  delete(): void;
+}
+
+/** A value that cannot be modified at any depth. */
+export type DeepReadonly<T> = T extends Unstructured
+  ? T
+  : T extends ReadonlyMap<infer K, infer V>
+    ? ReadonlyMap<DeepReadonly<K>, DeepReadonly<V>>
+    : T extends ReadonlySet<infer V>
+      ? ReadonlySet<DeepReadonly<V>>
+      : T extends readonly (infer V)[]
+        ? V[] extends T
+          ? readonly DeepReadonly<V>[]
+          : { readonly [At in keyof T]: DeepReadonly<T[At]> }
+        : T extends object
+          ? { readonly [Name in keyof T]: DeepReadonly<T[Name]> }
+          : T;
+
+/** The reverse of {@link DeepReadonly}. A query's result is a copy, which its caller may modify. */
+export type DeepWritable<T> = T extends Unstructured
+  ? T
+  : T extends ReadonlyMap<infer K, infer V>
+    ? Map<DeepWritable<K>, DeepWritable<V>>
+    : T extends ReadonlySet<infer V>
+      ? Set<DeepWritable<V>>
+      : T extends readonly (infer V)[]
+        ? V[] extends T
+          ? DeepWritable<V>[]
+          : { -readonly [At in keyof T]: DeepWritable<T[At]> }
+        : T extends object
+          ? { -readonly [Name in keyof T]: DeepWritable<T[Name]> }
+          : T;
+
+/** Primitives are listed because branded ones also extend `object`. */
+type Unstructured =
+  | string
+  | number
+  | bigint
+  | boolean
+  | Date
+  | RegExp
+  | ArrayBuffer
+  | ArrayBufferView;
+
+/** A model's functions, as the functions of `defineValue` that they become. */
+export type ModelFunctions<Functions, IsQuery = false> = {
+  [Name in keyof Functions]: Functions[Name] extends (
+    value: never,
+    ...rest: infer Rest
+  ) => infer Ret
+    ? (
+        value: never,
+        size: never,
+        key: never,
+        arg: Rest extends [] ? never : Rest[0],
+      ) => [IsQuery extends true ? DeepWritable<Ret> : Ret]
+    : never;
+};
+
+/** The module that `defineModel` returns. */
+export type Model<Value, K, Commands, Queries> = ValuePerKey<
+  Value,
+  K,
+  CallOf<Commands>,
+  RetOf<Commands[keyof Commands]>,
+  CallOf<Queries>,
+  RetOf<Queries[keyof Queries]>
+> &
+  CalledAs<NamedCalls<K, Commands, Queries>>;
+
+/** The argument of `defineModel`. */
+export interface ModelDefinition<Value, K, Commands, Queries, Stored>
+  extends ModuleOptions<NoInfer<Value>, NoInfer<K>> {
+  /** The value that a command on a missing key starts from. It must be an object, and is copied. */
+  readonly initial: (key: K) => Value;
+  /**
+   * Converts a stored value to the current shape, before any other function receives it. It must
+   * return a current value as it is, and must not modify its argument. The next command stores
+   * the result.
+   */
+  readonly upgrade?: (stored: Stored) => NoInfer<Value>;
+  /** Functions that change the value in place. If one throws, its changes are discarded. */
+  readonly commands: Commands &
+    NoInfer<Record<string, (value: Value, arg: never, context: ModelContext<K>) => unknown>>;
+  /** Functions that read the value. They are not called for a missing key. */
+  readonly queries?: Queries &
+    NoInfer<
+      Record<
+        string,
+        (value: DeepReadonly<Value>, arg: never, context: ModelQueryContext<K>) => unknown
+      >
+    >;
+  /** Changes the value in place when an alarm is due. See `ValuePerKey.alarm`. */
+  readonly alarm?: NoInfer<(value: Value, name: string, context: ModelContext<K>) => void>;
+  /** Secondary indexes by name: a list of fields, or `{ fields, unique }`. */
+  readonly indexes?: Readonly<Record<string, unknown>>;
+}
+
+/**
+ * Builds a module from an initial value and named functions. Each function receives the value, one
+ * argument and a context. Call them as methods of `keyspace.at(key)`, or as for `defineValue`.
+ *
+ * A command on a missing key creates it, unless the command throws or calls `context.delete()`.
+ * Functions must be synchronous and free of side effects, because they may run more than once.
+ * Every call has a load of 1, and every value a size of 1.
+ *
+ * @param model - The initial value, commands, queries and indexes. Annotate the key in `initial`
+ *   and each function's argument; TypeScript infers the rest.
+ * @returns A module for `RaftKV.openKeyspace`.
+ * @throws `INVALID_MODULE`, synchronously, if a member is missing, unknown or not a function.
+ * @example
+ * ```ts
+ * const Counter = defineModel({
+ *   initial: (_name: string) => ({ total: 0 }),
+ *   commands: { add: (counter, by: number) => (counter.total += by) },
+ *   queries: { total: (counter) => counter.total },
+ * });
+ * ```
+ */
+export function defineModel<
+  Value extends object,
+  K = Key,
+  Commands = unknown,
+  Queries = unknown,
+  Stored = DeepReadonly<Value>,
+>(
+  model: ModelDefinition<Value, K, Commands, Queries, Stored>,
+): Model<Value, K, ModelFunctions<Commands>, ModelFunctions<Queries, true>> {
+  return validateInput("INVALID_MODULE", "The model", () => {
+    const definition = readDefinition("defineModel", model, ["initial", "upgrade"], {});
+    const { commands, queries, callbacks } = definition;
+    checkMethodNames(definition);
+    const sources = [...commands, ...queries, ...Object.entries(callbacks)];
+    return new NamedModule(asValueDefinition(definition), sources);
+  }) as never;
+}
+
+function checkMethodNames({ commands, queries }: Definition): void {
+  const shared = [...commands.keys()].find((name) => queries.has(name));
+  if (shared !== undefined) {
+    const message = `${JSON.stringify(shared)} is both a command and a query of the model. Rename one, because both become methods of at(key).`;
+    throw new RaftKVError("INVALID_MODULE", message);
+  }
+  if (!commands.has("then") && !queries.has("then")) return;
+  const message = 'A function of a model cannot be named "then", because await would call it.';
+  throw new RaftKVError("INVALID_MODULE", message);
+}
+
+/** Gives a model's functions the signatures of `ValuePerKey`. */
+function asValueDefinition({ commands, queries, callbacks, settings }: Definition): Definition {
+  const { initial, upgrade, alarm, resolveRestoreConflict: resolve } = callbacks;
+  if (initial === undefined) {
+    const message =
+      "defineModel needs initial, a function that returns a new key's value, such as () => ({ count: 0 }).";
+    throw new RaftKVError("INVALID_MODULE", message);
+  }
+  // Without the copy, commands would change any default object that `initial` shares between keys.
+  const create = (key: unknown) => copyValue(checkObject("initial", initial(key)));
+  const current = (stored: unknown) =>
+    upgrade === undefined ? stored : checkObject("upgrade", upgrade(stored));
+  const asCommand =
+    (run: AnyFunction): AnyFunction =>
+    (stored, _size, key, arg, outer) => {
+      const exists = stored !== undefined;
+      const value = exists ? current(stored) : create(key);
+      const context = new Context(outer as CommandContext, key, exists, true);
+      const result = run(value, arg, context);
+      return [result, 1, context.isDeleted ? undefined : value, 1];
+    };
+  const asQuery =
+    (run: AnyFunction): AnyFunction =>
+    (stored, _size, key, arg, outer) => [
+      run(current(stored), arg, new Context(outer as CommandContext, key, true, false)),
+      1,
+    ];
+  return {
+    commands: new Map([...commands].map(([name, run]) => [name, asCommand(run)])),
+    queries: new Map([...queries].map(([name, run]) => [name, asQuery(run)])),
+    callbacks: {
+      ...(alarm && { alarm: asCommand(alarm) }),
+      ...(resolve && {
+        resolveRestoreConflict: (now, saved, key) => resolve(current(now), current(saved), key),
+      }),
+    },
+    settings,
+  };
+}
+
+function checkObject(source: "initial" | "upgrade", value: unknown): object {
+  if (typeof value === "object" && value !== null && !isPromise(value)) return value;
+  ignoreRejection(value);
+  throw new Error(
+    `${source} must return an object for commands to change in place, not ${describeValue(value)}`,
+  );
+}
+
+/** Adds the key and `delete` to the context of the call. */
+class Context implements ModelContext<unknown> {
+  readonly key: unknown;
+  readonly exists: boolean;
+  isDeleted = false;
+  private readonly outer: CommandContext;
+  private readonly isCommand: boolean;
+
+  constructor(outer: CommandContext, key: unknown, exists: boolean, isCommand: boolean) {
+    this.outer = outer;
+    this.key = key;
+    this.exists = exists;
+    this.isCommand = isCommand;
+  }
+
+  /** A getter, so that it can be destructured like the other members. */
+  get delete(): () => void {
+    return () => {
+      if (!this.isCommand) throw new Error("a query cannot delete its key; use a command");
+      this.isDeleted = true;
+    };
+  }
+
+  get now(): number {
+    return this.outer.now;
+  }
+
+  get random(): () => number {
+    return this.outer.random;
+  }
+
+  get endsAt(): number | undefined {
+    return this.outer.endsAt;
+  }
+
+  set endsAt(time: number | undefined) {
+    this.outer.endsAt = time;
+  }
+
+  get alarms(): CommandContext["alarms"] {
+    return this.outer.alarms;
+  }
+
+  set alarms(alarms: CommandContext["alarms"]) {
+    if (!this.isCommand) throw new Error("a query cannot set alarms; use a command");
+    this.outer.alarms = alarms;
+  }
+
+  get unchanged(): boolean | undefined {
+    return this.outer.unchanged;
+  }
+
+  set unchanged(isUnchanged: boolean | undefined) {
+    if (this.isCommand) this.outer.unchanged = isUnchanged;
+  }
+}

@@ -1,0 +1,68 @@
+/** The handle to a keyspace whose module has named functions, which `at` offers as methods. */
+import { copyKey } from "../../base/codec/key.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { refuse } from "../../calls/call.ts";
+import type { CommandOptions } from "../../config/options/call-options.ts";
+import type { NamedModule } from "../../config/options/define-value.ts";
+import { Keyspace, type NodeOrClient } from "./keyspace.ts";
+
+type Kind = "command" | "query";
+
+/** A keyspace of `defineModel` or `defineValue`. `NamedCalls` has the types of its methods. */
+export class NamedKeyspace extends Keyspace<unknown, unknown, unknown, unknown, unknown> {
+  private readonly Methods: typeof KeyMethods;
+
+  constructor(name: string, endpoint: NodeOrClient, module: NamedModule) {
+    super(name, endpoint);
+    this.Methods = KeyMethods.of(module);
+  }
+
+  at(key: unknown): object {
+    return new this.Methods(this, typeof key === "object" ? ownKey(key) : key);
+  }
+}
+
+/** An invalid key is kept, so that the calls on it reject like any other. */
+function ownKey(key: unknown): unknown {
+  try {
+    return copyKey(key);
+  } catch {
+    return key;
+  }
+}
+
+/** The functions of one key. Its own members are private, so that a function can have any name. */
+class KeyMethods {
+  readonly #keyspace: NamedKeyspace;
+  readonly #key: unknown;
+
+  constructor(keyspace: NamedKeyspace, key: unknown) {
+    this.#keyspace = keyspace;
+    this.#key = key;
+  }
+
+  /** Creates the subclass for a module. Its methods are bound, so they can be destructured. */
+  static of({ commands, queries }: NamedModule): typeof KeyMethods {
+    class Methods extends KeyMethods {}
+    const define = (name: string, get: (this: KeyMethods) => unknown) =>
+      Object.defineProperty(Methods.prototype, name, { get, configurable: true });
+    const add = (kind: Kind, name: string) =>
+      define(name, function () {
+        return (arg?: unknown, options?: CommandOptions) =>
+          this.#keyspace[kind](this.#key, arg === undefined ? name : { [name]: arg }, options);
+      });
+    for (const name of commands.byName.keys() as Iterable<string>) add("command", name);
+    for (const name of queries.byName.keys() as Iterable<string>) {
+      if (commands.byName.has(name)) define(name, () => () => refuseAmbiguous(name));
+      else add("query", name);
+    }
+    // Returning the methods from an async function would call it.
+    Reflect.deleteProperty(Methods.prototype, "then");
+    return Methods;
+  }
+}
+
+function refuseAmbiguous(name: string): Promise<never> {
+  const message = `${JSON.stringify(name)} is both a command and a query. Call it with command() or query().`;
+  return refuse(new RaftKVError("INVALID_ARGUMENT", message));
+}
