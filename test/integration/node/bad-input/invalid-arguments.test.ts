@@ -78,6 +78,11 @@ const shardName: Argument = {
 };
 const module: Argument = { good: mapModule, codes: ["INVALID_MODULE"] };
 const hook: Argument = { good: null, codes: ["INVALID_MODULE"], takes: UNSET };
+const hookOrOptions: Argument = {
+  good: null,
+  codes: ["INVALID_MODULE", "INVALID_OPTION"],
+  takes: [...UNSET, "empty object", "object without prototype"],
+};
 const policyArgument: Argument = { good: policy, codes: ["INVALID_POLICY"] };
 const optionalPolicy: Argument = { ...policyArgument, takes: ["undefined"] };
 const raftOptions: Argument = {
@@ -161,7 +166,7 @@ const cases: Record<string, Case> = {
   },
   "RaftKV.bindKeyspace": {
     call: method("kv", "bindKeyspace"),
-    args: [{ ...name, good: "kv" }, module, hook],
+    args: [{ ...name, good: "kv" }, module, hookOrOptions],
   },
   "RaftKV.deregisterKeyspace": {
     call: method("kv", "deregisterKeyspace"),

@@ -169,7 +169,9 @@ it("a definition is refused if a member is missing, unknown or ambiguous", () =>
   expect(model({ initial: {} })).toThrow("The initial passed to defineModel must be a function");
   expect(model({ indices: {} })).toThrow('no defineModel option named "indices"');
   expect(model({ commands: { get() {} }, queries: { get() {} } })).toThrow('"get" is both');
-  expect(model({ commands: Object.fromEntries(["then"].map((name) => [name, initial])) })).toThrow("await would call");
+  expect(model({ commands: Object.fromEntries(["then"].map((name) => [name, initial])) })).toThrow(
+    "await would call",
+  );
   expect(() => defineValue({ commands: {}, queries: {}, alarms() {} } as never)).toThrow(
     'Did you mean "alarm"?',
   );
