@@ -8,7 +8,6 @@ export class WatchChecker {
   /** The number of changes delivered. */
   count = 0;
   private readonly values = new Map<string, Ids>();
-  private isResumed = false;
   private readonly committed: (key: string) => Ids;
   private readonly fail: (error: Error) => void;
 
@@ -21,22 +20,15 @@ export class WatchChecker {
   /** Resets for a watch that restarts from the current values. */
   begin(): void {
     this.values.clear();
-    this.isResumed = false;
-  }
-
-  /** A token does not name the expired keys that `present` omitted, so their deletions may follow. */
-  resume(): void {
-    this.isResumed = true;
   }
 
   checkChange({ key, before, after, isPresent }: Change<string, IdMap>): void {
     this.count++;
     const known = this.values.get(key) ?? [];
     const [former, next] = [idsOf(before), idsOf(after)];
-    const wasOmitted = this.isResumed && after === undefined && !this.values.has(key);
     if (isPresent && known.length > 0) {
       this.fail(new Error(`${key} is said to be there once more`));
-    } else if (!isPresent && !wasOmitted && former.join() !== known.join()) {
+    } else if (!isPresent && former.join() !== known.join()) {
       const [said, had] = [former, known].map((ids) => `${ids.length} up to ${ids.at(-1)}`);
       this.fail(new Error(`the change of ${key} is of ${said}, and it had ${had}`));
     }

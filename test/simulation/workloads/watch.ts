@@ -70,7 +70,6 @@ export class WatchClient {
     if (signal.aborted) return;
     const { time, followed, shown, token } = this;
     if (token === "") for (const judge of [followed, shown]) judge.begin();
-    else followed.resume();
     try {
       const changes = keyspace.watch<IdMap>({ present: true, from: token, signal });
       for await (const change of changes) {

@@ -241,7 +241,7 @@ export interface FeedPage {
   readonly next: number;
   readonly items: readonly FeedItem[];
   /** The items whose keys have expired and are still to be deleted. */
-  readonly expired?: ReadonlySet<FeedItem | undefined>;
+  readonly expired?: readonly ChangedKey[];
 }
 
 /** Decodes the result of the engine's `currentRecords`. */
@@ -249,7 +249,8 @@ export function readPage(bytes: Uint8Array, expiredPositions: readonly number[] 
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   const [index, next] = [view.getFloat64(0, true), view.getUint32(8, true)];
   const items = [...itemsIn(bytes, view, PAGE_HEAD_BYTES)];
-  return { index, next, items, expired: new Set(expiredPositions.map((at) => items[at])) };
+  const expired = expiredPositions.map((at) => items[at]).filter((it) => it?.kind === "changed");
+  return { index, next, items, expired };
 }
 
 const KINDS = ["changed", "gave", "took"] as const;

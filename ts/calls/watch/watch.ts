@@ -18,6 +18,7 @@ import { scheduler } from "../../base/flow/scheduler.ts";
 import { FEED_BATCH_BYTES, FEED_UNAVAILABLE_MS, HASH_END } from "../../base/limits.ts";
 import { decodeStoredValue, valueBytes } from "../../shard/module/alarms.ts";
 import type { KeyBounds } from "../../shard/protocol/requests.ts";
+import { AwaitedExpiries } from "./awaited-expiries.ts";
 import type { ChangedKey, FeedBatch, FeedPage, MovedKeys } from "./items.ts";
 import { type KeyPrefix, prefixOf } from "./prefixes.ts";
 import { ReadAhead } from "./read-ahead.ts";
@@ -139,8 +140,6 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private cluster: string | null;
   private presentFrom: number;
   private pages: ScannedRange[];
-  /** The keys that the scan omitted as expired, until their next change. */
-  private readonly omitted = new Set<KeyIdentity>();
   private failure: unknown;
   private wake: () => void = () => undefined;
   /** Set while subscribed to the node's tails. */
@@ -357,6 +356,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     const pageBytes = sought === null ? FEED_BATCH_BYTES : 1;
     const { prefix } = this.plan;
     const within = prefix && { lower: prefix.lower, upper: prefix.upper };
+    const expiries = new AwaitedExpiries((item) => this.isWanted(item));
     let deadline: Deadline | undefined;
     while (this.presentFrom < HASH_END) {
       if (this.failure !== undefined) throw this.failure;
@@ -369,7 +369,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         const page = await this.ports.present(group, start, pageBytes, within);
         // A page from a replica that lags behind the cursor would leave a gap.
         if (page === null || page.index < after) continue;
-        found = { group, page };
+        const settled = expiries.settled(page);
+        if (settled !== null) found = { group, page: settled };
         break;
       }
       if (found === undefined) {
@@ -389,10 +390,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         const { hash } = change;
         // Resuming amid keys with the same hash delivers all of those keys again.
         given.end = this.presentFrom = changes[at + 1]?.hash === hash ? hash : hash + 1;
-        if (this.isWanted(change)) {
-          if (page.expired?.has(change)) this.omitted.add(keyIdentity(change.key as Key));
-          else yield new Change(this.readAhead.record(change), true);
-        }
+        if (this.isWanted(change)) yield new Change(this.readAhead.record(change), true);
         if (this.plan.signal?.aborted) throw this.failure;
       }
       given.end = this.presentFrom = page.next;
@@ -444,13 +442,6 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
     return page.group === group ? index <= page.index : !page.laterOwners.has(group);
   }
 
-  /** To the consumer, an omitted key does not exist, so its deletion is no change. */
-  private withoutOmitted(change: ChangedKey): ChangedKey | null {
-    const { omitted } = this;
-    if (omitted.size === 0 || !omitted.delete(keyIdentity(change.key as Key))) return change;
-    return change.after === null ? null : { ...change, before: null };
-  }
-
   private *deliver(arrival: PendingBatch): Generator<Change<K, Value>, void> {
     const { cursor, batch } = arrival;
     let first = batch.firstAfter(cursor.after);
@@ -466,8 +457,8 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
       cursor.given = position - first + 1;
       if (item.kind === "gave") this.recordHandoff(cursor.group, item);
       else if (item.kind === "changed" && this.isWanted(item) && hasValueChanged(item)) {
-        const change = this.isIncluded(cursor.group, item) ? null : this.withoutOmitted(item);
-        if (change !== null) yield new Change(this.readAhead.record(change), false);
+        if (!this.isIncluded(cursor.group, item))
+          yield new Change(this.readAhead.record(item), false);
         if (this.plan.signal?.aborted) throw this.failure;
       }
     }

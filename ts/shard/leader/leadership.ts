@@ -289,8 +289,8 @@ export class Leadership {
     this.scanner.expect(0);
   }
 
-  /** Fires the alarms that a restore has held. */
-  releaseAlarms(): void {
+  /** Deletes expired keys and fires due alarms, such as those that a restore has held. */
+  scanNow(): void {
     this.scanner.wake();
   }
 

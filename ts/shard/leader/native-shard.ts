@@ -287,7 +287,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.replaceModule(this.boundModule);
     this.leadership.puts.update();
     if (since !== null) return;
-    this.leadership.releaseAlarms();
+    this.leadership.scanNow();
     this.subscriptions.notifyAll();
   }
 
@@ -595,6 +595,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
       waits,
       isLeading: this.leaderInfo !== null,
     });
+  }
+
+  deleteExpired(): void {
+    this.leadership.scanNow();
   }
 
   mayHaveExpired(now: number): boolean {

@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { type CallOptions, openStore, type Store } from "../../../../ts/index.ts";
 import { ExpiryScanner } from "../../../../ts/shard/leader/expiry/expiry.ts";
+import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf, replicaOf } from "../../../integration/node/support/internals.ts";
 import { scratchDirectory } from "../../../integration/node/support/nodes.ts";
@@ -74,28 +75,45 @@ it.each([
       ["codes", 2],
     ],
   },
-])("a watch on %j shows neither an expired value nor its deletion", async (selection) => {
-  using _ = stallScanner();
-  await using cluster = await createTestCluster({ start: open });
-  await cluster.settled();
-  const leader = await cluster.leaderOf("store_0");
-  const store = await open(leader);
-  await store.set(["codes", 1], "expires", { ttl: MINUTE_MS });
-  await store.set(["codes", 2], "stays", { ttl: 60 * MINUTE_MS });
-  setClock(leader, 2 * MINUTE_MS);
-  expect(await store.count()).toBe(1);
+])(
+  "a watch on %j shows neither an expired value nor its deletion, even if resumed",
+  async (selection) => {
+    const stalled = new Set<ExpiryScanner>();
+    using scanner = stallScanner().mockImplementation(async function (this: ExpiryScanner) {
+      stalled.add(this);
+    });
+    await using cluster = await createTestCluster({ start: open });
+    await cluster.settled();
+    const leader = await cluster.leaderOf("store_0");
+    const store = await open(leader);
+    await store.set(["codes", 1], "expires", { ttl: MINUTE_MS });
+    await store.set(["codes", 2], "stays", { ttl: 60 * MINUTE_MS });
+    setClock(leader, 2 * MINUTE_MS);
+    expect(await store.count()).toBe(1);
 
-  const follower = await open(cluster.nodes.find((node) => node !== leader)!);
-  const seen: unknown[] = [];
-  for await (const { before, after } of follower.watch({ ...selection, present: true })) {
-    if (seen.push([before, after]) === 2) break;
-    await store.set(["codes", 1], "new");
-  }
-  expect(seen).toEqual([
-    [undefined, "stays"],
-    [undefined, "new"],
-  ]);
-});
+    const follower = await open(cluster.nodes.find((node) => node !== leader)!);
+    using _ = vi.spyOn(NativeShard.prototype, "deleteExpired").mockImplementation(() => {
+      scanner.mockRestore();
+      for (const one of stalled) one.startAgain();
+      stalled.clear();
+    });
+    const seen: unknown[] = [];
+    let from = "";
+    for (const _turn of [1, 2]) {
+      const watch = follower.watch({ ...selection, present: true, from });
+      for await (const { before, after } of watch) {
+        seen.push([before, after]);
+        from = watch.token;
+        break;
+      }
+      await store.set(["codes", 1], "new");
+    }
+    expect(seen).toEqual([
+      [undefined, "stays"],
+      [undefined, "new"],
+    ]);
+  },
+);
 
 it("a backup ignores the fast clock of a leader without the module", async () => {
   await using cluster = await createTestCluster({ start: (node) => node.kv.init() });

@@ -39,7 +39,7 @@ export function readPresentLocally(
   });
 }
 
-/** Looks up the expiry field of each key of a page. It is 0 for a key that is gone by now. */
+/** Looks up the expiry field of each key of a page. A key that is gone by now may have expired. */
 export function expiryFields(
   engine: PresentEngine,
   group: number,
@@ -48,6 +48,7 @@ export function expiryFields(
 ): MaybePromise<number[]> {
   const keys = keysOfPage(page);
   const fields: number[] = [];
+  const fieldOf = (record: Uint8Array | null) => (record === null ? -1 : expiryFieldOf(record));
   const proceed = (): MaybePromise<number[]> => {
     while (fields.length < keys.length) {
       const key = keys[fields.length] as Uint8Array;
@@ -55,11 +56,11 @@ export function expiryFields(
       if (record === false) {
         return engine.fetchRecord(group, key).then((outcome) => {
           if (outcome === "stuck") throw new Error("the disk has stalled");
-          fields.push(expiryFieldOf(engine.findRecord(group, key)));
+          fields.push(fieldOf(engine.findRecord(group, key)));
           return proceed();
         });
       }
-      fields.push(expiryFieldOf(record));
+      fields.push(fieldOf(record));
     }
     return fields;
   };

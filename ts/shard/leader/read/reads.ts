@@ -105,6 +105,8 @@ export interface ReadShard extends HostedShard, ListedShard {
   unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined;
   /** Whether any stored key may have expired at `now`. */
   mayHaveExpired(now: number): boolean;
+  /** Makes the leader delete the expired keys now. */
+  deleteExpired(): void;
   /** The keys whose TTL has run out at `now`, while this leader has a renewal in flight. */
   renewals(now: number): readonly CachedKey[];
 }
@@ -277,28 +279,22 @@ function filtered(changes: Buffer, { ranges }: FeedRead): FeedReply {
   return { type: "feed", bytes: filterChanges(changes, ranges), unfiltered: changes.length };
 }
 
-/** Marks the expired keys instead of omitting them, so that a watch can skip their deletion too. */
+/** Marks the expired keys and hastens their deletion, for which the watch waits. */
 function readPresent(
   shard: ReadShard,
   engine: PresentEngine,
   read: PresentRead,
   waits: boolean,
-): MaybePromise<FeedReply | Refusal> {
-  type Reply = FeedReply | Refusal;
-  const { group } = shard;
-  const markExpired = (bytes: Buffer, now: number) =>
-    andThen<number[], Reply>(expiryFields(engine, group, bytes, waits), (fields) =>
-      andThen<number[] | Refusal, Reply>(
-        shard.scanAt(now, waits, (time) => expiredAt(time, fields)),
-        (expired) => (expired instanceof Refusal ? expired : { ...feed(bytes), expired }),
-      ),
-    );
-  const isDue = ({ hash, ends }: CachedKey) => hash >= read.from && ends !== 0 && ends <= shard.now;
-  return afterWrites(shard, isDue, waits, (now) =>
-    andThen<Buffer | null, Reply>(readRecords(engine, group, read, waits), (bytes) =>
-      bytes !== null && shard.mayHaveExpired(now) ? markExpired(bytes, now) : feed(bytes),
-    ),
-  );
+): MaybePromise<FeedReply> {
+  const { group, now } = shard;
+  return andThen<Buffer | null, FeedReply>(readRecords(engine, group, read, waits), (bytes) => {
+    if (bytes === null || !shard.mayHaveExpired(now)) return feed(bytes);
+    return andThen<number[], FeedReply>(expiryFields(engine, group, bytes, waits), (fields) => {
+      const expired = expiredAt(now, fields);
+      if (expired.length > 0) shard.deleteExpired();
+      return { ...feed(bytes), expired };
+    });
+  });
 }
 
 function feed(bytes: Uint8Array | null): FeedReply {
