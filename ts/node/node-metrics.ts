@@ -10,7 +10,7 @@ import {
 } from "../admin/traffic/counts.ts";
 import { overloadCounts } from "../base/flow/budget.ts";
 import { Exposition, type Sample } from "../base/metrics/exposition.ts";
-import { takeLoopDelay } from "../base/metrics/loop-delay.ts";
+import { loopDelay } from "../base/metrics/loop-delay.ts";
 import { VERSION } from "../base/version.ts";
 import {
   DIRECTORY_NAME,
@@ -478,8 +478,8 @@ function jobs(out: Exposition, queues: readonly QueueReading[]): void {
 }
 
 function eventLoop(out: Exposition): void {
-  const { median: p50, p99, max } = takeLoopDelay();
-  out.summary("event_loop_delay_seconds", "Event-loop delay since metrics were last read.", [
+  const { median: p50, p99, max } = loopDelay();
+  out.summary("event_loop_delay_seconds", "Event-loop delay in the last one to two minutes.", [
     [{ quantile: "0.5" }, p50],
     [{ quantile: "0.99" }, p99],
     [{ quantile: "1" }, max],

@@ -4,7 +4,11 @@ import { describe, expect, test } from "vitest";
 import { CallMetrics } from "../../../../ts/base/metrics/call-metrics.ts";
 import { Exposition } from "../../../../ts/base/metrics/exposition.ts";
 import { Histogram } from "../../../../ts/base/metrics/histogram.ts";
-import { takeLoopDelay } from "../../../../ts/base/metrics/loop-delay.ts";
+import {
+  LOOP_DELAY_WINDOW_MS,
+  LoopDelayWindow,
+  loopDelay,
+} from "../../../../ts/base/metrics/loop-delay.ts";
 import { sendRequest } from "../../../integration/admin/support/requests.ts";
 import { expectCode } from "../../../integration/node/support/errors.ts";
 import { counterModule } from "../../../integration/node/support/modules.ts";
@@ -170,14 +174,31 @@ describe("probes", () => {
   });
 });
 
-test("reports an event-loop stall that is scraped right afterwards", async () => {
-  takeLoopDelay();
+test("reports an event-loop stall to every reader, from right afterwards", async () => {
+  loopDelay();
   await sleep(50);
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 500);
-  const { max } = takeLoopDelay();
-  await sleep(50);
-  expect(Math.max(max, takeLoopDelay().max)).toBeGreaterThan(0.45);
+  for (let reader = 0; reader < 3; reader++) {
+    expect(loopDelay().max).toBeGreaterThan(0.45);
+    await sleep(30);
+  }
 });
+
+test.each([1, LOOP_DELAY_WINDOW_MS - 3_000, LOOP_DELAY_WINDOW_MS - 1_000])(
+  "reports a stall at %d ms for at least one window, and at most two",
+  (start) => {
+    const window = new LoopDelayWindow(0);
+    let now = 0;
+    const maxAfter = (milliseconds: number) => {
+      for (const end = now + milliseconds; now < end; now += 20) window.tick(now);
+      return window.read(now).max;
+    };
+    maxAfter(start);
+    now += 2_000;
+    expect(maxAfter(LOOP_DELAY_WINDOW_MS)).toBeCloseTo(2, 1);
+    expect(maxAfter(LOOP_DELAY_WINDOW_MS + 100)).toBeCloseTo(0, 2);
+  },
+);
 
 async function freePort(): Promise<number> {
   const { freeAddresses } = await import("../../../integration/node/support/cluster.ts");
