@@ -376,7 +376,7 @@ function nodeViews(ports: AdminPorts, { fleetGroups, reports, memberships }: Sur
     const since = gone.get(id);
     return {
       name,
-      host: ports.reports.hostOf(id),
+      host: node.host ?? ports.reports.hostOf(id),
       zone,
       address,
       state: nodeState(ports, node, since),

@@ -105,7 +105,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   readonly isClient = false;
   readonly events: RaftKVEventEmitter;
   readonly admin: AdminFunctions = adminFunctions(() => this);
-  /** Collects no data until it is first used. */
+  /** Collects no data until the node has a server that can show it. */
   readonly dashboard: Dashboard;
   /** While set, the node is not ready, and clients open their keyspaces through other members. */
   isStarting = false;
@@ -376,17 +376,15 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   }
 
   /** Starts a dashboard-only server, which the caller must close. */
-  async serveDashboard(settings: AdminSettings, hasData: boolean): Promise<AdminServer> {
-    const server = await this.listen(settings, dashboardServerRoutes(this, hasData));
-    // Start sampling now, so that the first visitor sees some history.
-    this.dashboard.start();
-    return server;
+  serveDashboard(settings: AdminSettings, hasData: boolean): Promise<AdminServer> {
+    return this.listen(settings, dashboardServerRoutes(this, hasData));
   }
 
   private async listen(settings: AdminSettings, routes: readonly Route[]): Promise<AdminServer> {
     const { logger = consoleLogger("admin"), logLevel } = this.settings;
     const server = await AdminServer.listen(settings, routes);
     server.saveToken((message) => new NodeLog(logger, logLevel).write("warn", message));
+    this.dashboard.enable();
     return server;
   }
 
@@ -510,6 +508,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
 
   private setActive(active: Active): void {
     this.state = { name: "active", active };
+    this.dashboard.start();
     active.core.onceFull(() => this.reopenWhenSpaceIsFree(active));
   }
 

@@ -97,14 +97,17 @@ export function readinessOf(core: Core, isStarting = false): Readiness {
   }
   const { leaderless, cutOff } = unavailableGroups(core);
   const some = (names: readonly string[]) =>
-    `${names.length} groups of this node, such as ${names.slice(0, NAMED).join(", ")},`;
-  if (leaderless.length > 0) reasons.push(`${some(leaderless)} have no leader`);
+    names.length === 1
+      ? `1 group of this node, ${names[0]},`
+      : `${names.length} groups of this node, such as ${names.slice(0, NAMED).join(", ")},`;
+  const have = leaderless.length === 1 ? "has" : "have";
+  if (leaderless.length > 0) reasons.push(`${some(leaderless)} ${have} no leader`);
   if (cutOff.length > 0) reasons.push(`${some(cutOff)} cannot reach a quorum`);
   const counted = core.engine.statistics();
   const { eventBytes, groupsInDoubt } = counted;
   const missing = groupsInDoubt + missingInMemory(core);
-  if (missing > 0)
-    reasons.push(`${missing} groups of this node are recovering data that was only in memory`);
+  const subject = missing === 1 ? "1 group of this node is" : `${missing} groups of this node are`;
+  if (missing > 0) reasons.push(`${subject} recovering data that was only in memory`);
   reasons.push(...catchUpProblems(counted));
   if (eventBytes > READY_APPLY_BYTES_MAX) {
     reasons.push(`${eventBytes} bytes of committed entries wait to be applied`);

@@ -1,5 +1,5 @@
 /** Assembles nodes that can run the parts: the default node, and additional ones. */
-import { Keyspace } from "../node/api/keyspace.ts";
+import { AdminKeyspace } from "../node/api/admin-keyspace.ts";
 import { Node } from "../node/api/node.ts";
 import { RaftKVFunctions } from "../node/api/raft-kv.ts";
 import type { NodeOptions, RaftFleetFunctions, RaftKVNode } from "../node/core-api.ts";
@@ -7,12 +7,17 @@ import { BuiltInModules } from "../node/keyspaces/built-in-modules.ts";
 import { NodeLifecycle, type Parts } from "../node/lifecycle.ts";
 import { PART_MODULES } from "./modules.ts";
 import { queueAdmin } from "./queue/admin.ts";
+import type { QueueKey } from "./queue/archive/keys.ts";
+import type { QueueCommand, QueueQuery } from "./queue/module.ts";
 
 /** The parts of this package. */
 export const PARTS: Parts = {
   builtIns: new BuiltInModules(PART_MODULES),
   openQueue: (lifecycle, name) =>
-    queueAdmin(new RaftKVFunctions(lifecycle), new Keyspace(name, lifecycle)),
+    queueAdmin(
+      new RaftKVFunctions(lifecycle),
+      new AdminKeyspace<QueueKey, QueueCommand, QueueQuery>(name, lifecycle),
+    ),
 };
 
 /**

@@ -33,6 +33,7 @@ test("retries, removes, pauses and resumes through `raft-kv dashboard`", async (
   await page.click("#jobs-next");
   await press("Retry job job-50");
   await waitForText(page, "#queue-result", /^Requeued job job-50/);
+  await page.click("#jobs-refresh");
   await waitForText(page, "#jobs-status", /^Page 1/);
   await waitForText(page, "#queue-waiting", /^1$/);
   await waitForText(page, "#queue-oldest", /^\d+ m?s$/);
@@ -42,7 +43,8 @@ test("retries, removes, pauses and resumes through `raft-kv dashboard`", async (
   page.once("dialog", (dialog) => dialog.accept());
   await press("Remove job job-0");
   await waitForText(page, "#jobs-status", /^Page 1: 49 failed jobs/);
-  await queue.remove("job-1");
+  // The job goes just before the request arrives, so the list cannot know.
+  await page.route("**/queue/retry", (route) => queue.remove("job-1").then(() => route.continue()));
   await press("Retry job job-1");
   await waitForText(page, "#queue-result", /^Nothing was changed/);
 

@@ -300,7 +300,14 @@ describe("in Chromium", () => {
       }
     };
     await expectTabOrder([
-      ...["Skip to the content", "Overview", "Groups", "Use dark colours", "Rates as a table"],
+      ...[
+        "Skip to the content",
+        "Overview",
+        "Groups",
+        "healthy",
+        "Use dark colours",
+        "Rates as a table",
+      ],
       ...["Filter the keyspaces by name or type", "List of keyspaces", "kv"],
     ]);
     await page.keyboard.press("Enter");

@@ -142,7 +142,7 @@ test("segments cover the hash space, with or without aggregation", () => {
     { key: "kv_0", value: 4, moves: false, title: "kv_0: 50 % of the hash range, 4 keys, load 2" },
     { key: "kv_64", start: HASHES / 2, end: HASHES, value: null, moves: true },
   ]);
-  expect(one[1]?.title).toBe("kv_64: 50 % of the hash range, not counted yet, split: fill");
+  expect(one[1]?.title).toBe("kv_64: 50 % of the hash range, keys and load unknown, split: fill");
   const many = { ...keyspace, count: 1000 };
   expect(segmentsOf(many, sample(1, 0, 9, 4, HASHES / 4, 7, 3), "load")).toMatchObject([
     { key: "0", start: 0, end: HASHES / 4, name: "", value: 9 },
@@ -212,7 +212,7 @@ test("reports each problem once, and does not count moving groups", () => {
   expect(healthOf(moving)).toEqual({ text: "healthy, 1 group moving", level: "good" });
   const broken: View = {
     ...viewAt(1),
-    reasons: ["1 groups of this node have no leader, such as g"],
+    reasons: ["1 group of this node, g, has no leader"],
     nodes: [{ ...node, health: "unreachable" }],
     groups: [{ ...group, state: "no leader" }],
   };

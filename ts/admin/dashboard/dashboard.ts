@@ -17,6 +17,8 @@ export interface DashboardNode {
   state(): Promise<NodeState>;
   /** Shard statistics, sampled every second even without viewers. */
   sampled(): KeyspaceSample[];
+  /** The changes of nodes and leaders since the previous call. */
+  changes(): EventReport[];
   /** This node's counters, and those of the others if `state` has just fetched them. */
   counters(): ClusterCounters;
 }
@@ -40,11 +42,12 @@ interface Collection {
 }
 
 /**
- * Samples local state once a second, starting on first use. Peers are polled for the status only
+ * Samples local state once a second. Peers are polled for the status only
  * while a viewer is connected. Quiescent groups are never woken.
  */
 export class Dashboard implements StreamSource {
   private readonly source: DashboardSource;
+  private isEnabled = false;
   private collected: Collection | undefined;
   private readonly waiting = new Set<() => void>();
 
@@ -52,12 +55,15 @@ export class Dashboard implements StreamSource {
     this.source = source;
   }
 
-  /** Starts collecting. Idempotent. @throws `NOT_ACTIVE` */
+  /** Makes the node collect whenever it is active, so that the first viewer sees what happened. */
+  enable(): void {
+    this.isEnabled = true;
+    this.start();
+  }
+
+  /** Starts collecting, if that is enabled and the node is active. Idempotent. */
   start(): void {
-    if (this.collected !== undefined) return;
-    if (this.source.node() === undefined) {
-      throw new RaftKVError("NOT_ACTIVE", "the node is not active");
-    }
+    if (!this.isEnabled || this.collected !== undefined || this.source.node() === undefined) return;
     const happenings = new EventLog();
     const timer = setInterval(() => this.collect(), DASHBOARD_INTERVAL_MS);
     timer.unref();
@@ -83,7 +89,8 @@ export class Dashboard implements StreamSource {
 
   /** Streams the history, then a view every second. @throws `NOT_ACTIVE` */
   open(signal: AbortSignal): RunStream {
-    this.start();
+    this.enable();
+    if (this.collected === undefined) throw new RaftKVError("NOT_ACTIVE", "the node is not active");
     return (send) => this.stream(send, signal);
   }
 
@@ -116,6 +123,7 @@ export class Dashboard implements StreamSource {
     const { history, rates, happenings } = collected;
     const at = Date.now();
     rates.add(node.counters());
+    for (const event of node.changes()) happenings.add(event);
     for (const mark of history.add(at, rates.get(), node.sampled()))
       happenings.add(inferEvent(mark));
     collected.message = undefined;

@@ -15,6 +15,8 @@ export interface EventReport {
   readonly text: string;
   /** The subject. Reports with the same subject and text within a short window are one event. */
   readonly about: string;
+  /** The keyspace on whose page it is listed too. */
+  readonly keyspace?: string | undefined;
   /** Inferred from a state change. A direct report replaces it. */
   readonly concluded?: boolean;
   /** A state that even a planned change passes through, such as a group without a leader. */
@@ -31,7 +33,9 @@ export class EventLog {
 
   /** Oldest first. */
   get all(): ClusterEvent[] {
-    return this.events.map(({ number, at, kind, text }) => ({ number, at, kind, text }));
+    return this.events.map(({ number, at, kind, text, keyspace }) => {
+      return { number, at, kind, text, ...(keyspace !== undefined && { keyspace }) };
+    });
   }
 
   /** Records an event unless it is a duplicate. */
@@ -48,6 +52,10 @@ export class EventLog {
       }
     }
     this.events.push({ ...event, number: this.next++ });
-    if (this.events.length > DASHBOARD_EVENTS_MAX) this.events.shift();
+    if (this.events.length <= DASHBOARD_EVENTS_MAX) return;
+    // One failure can change hundreds of leaders, which must not push out its cause.
+    const leaders = this.events.filter(({ kind }) => kind === "leaderChange");
+    const oldest = leaders.length > DASHBOARD_EVENTS_MAX / 2 ? leaders[0] : undefined;
+    this.events.splice(oldest === undefined ? 0 : this.events.indexOf(oldest), 1);
   }
 }

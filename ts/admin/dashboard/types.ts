@@ -94,6 +94,8 @@ export interface ClusterEvent {
   readonly at: number;
   readonly kind: string;
   readonly text: string;
+  /** The keyspace on whose page it is listed too. */
+  readonly keyspace?: string;
 }
 
 /** A node of the cluster, as the serving node sees it. */
@@ -103,7 +105,7 @@ export interface NodeSummary {
   readonly host: string | null;
   readonly zone: string;
   readonly address: string | null;
-  readonly health: NodeView["state"] | "probation";
+  readonly health: NodeView["state"] | "probation" | "unknown";
   /** Groups in which it votes. */
   readonly voters: number;
   /** Groups that it leads, as far as the serving node knows. */
@@ -120,10 +122,10 @@ export interface GroupSummary {
   /** Pending membership changes. */
   readonly joining: readonly string[];
   readonly leaving: readonly string[];
-  readonly state: "ok" | "moving" | "new" | "removing" | "no leader";
+  readonly state: "ok" | "moving" | "new" | "removing" | "no leader" | "unknown";
 }
 
-/** A shard; figures are `null` until its leader has reported them. */
+/** A shard; figures are `null` until its leader has reported them, and while it cannot. */
 export interface ShardSummary {
   readonly name: string;
   readonly start: number;
@@ -134,7 +136,9 @@ export interface ShardSummary {
   readonly size: number | null;
   readonly load: number | null;
   /** Usage relative to the policy's thresholds. Above 1, the shard is due to split. */
-  readonly filled: number;
+  readonly filled: number | null;
+  /** Its stored bytes. 0.4.0 omits them. */
+  readonly bytes?: number | undefined;
   /** Only under the automatic policy, once the leader has reported. */
   readonly stored?: StoredBytes | undefined;
   /** `null`: none, or none that the serving node knows of. */
@@ -164,6 +168,10 @@ export interface KeyspaceSummary {
   readonly count: number;
   /** `null` until every shard has reported its count. */
   readonly keys: number | null;
+  /** The stored bytes, if every shard's leader has reported them. */
+  readonly bytes?: number | undefined;
+  /** Shards that lack a leader or a quorum. 0.4.0 omits this. */
+  readonly withoutLeader?: number;
   readonly shards: readonly ShardSummary[];
 }
 
@@ -221,6 +229,8 @@ export interface View extends NodeState {
   readonly sample: Sample;
   readonly marks: readonly BoundaryChange[];
   readonly happenings: readonly ClusterEvent[];
+  /** Set by the page once it has lost its node. */
+  readonly isStale?: true;
 }
 
 /** The first message of a stream. */

@@ -1,5 +1,7 @@
 /** Status problems of a lagging node. If another node stopped, groups would wait for this one. */
+
 import type { EngineStatistics } from "../../replica/addon/engine.ts";
+import { pluralize } from "../format.ts";
 
 /** Replica lag above which `status` reports it. */
 const REPLICA_LAG_SECONDS_MAX = 10;
@@ -7,11 +9,14 @@ const REPLICA_LAG_SECONDS_MAX = 10;
 /** Reports groups that have not caught up since the node started. */
 export function catchUpProblems({ groupsCatchingUp, groupsStranded }: EngineStatistics): string[] {
   const counts = [
-    [groupsCatchingUp - groupsStranded, "are catching up: do not stop another node yet"],
+    [
+      groupsCatchingUp - groupsStranded,
+      `${groupsCatchingUp - groupsStranded === 1 ? "is" : "are"} catching up: do not stop another node yet`,
+    ],
     [groupsStranded, "cannot reach a leader to catch up: bring their other nodes back"],
   ] as const;
   return counts.flatMap(([groups, what]) =>
-    groups > 0 ? `${groups} groups of this node ${what}` : [],
+    groups > 0 ? `${pluralize(groups, "group")} of this node ${what}` : [],
   );
 }
 

@@ -1,11 +1,11 @@
 /** The queue routes. Counts are monitoring data; jobs and changes need the rights of `command`. */
 
-import { requireString } from "../input.ts";
 import { toJson } from "../json.ts";
 import type { QueuePorts } from "../ports.ts";
 import {
   changeQueue,
   drainQueue,
+  editJob,
   findJob,
   jobView,
   listJobs,
@@ -30,9 +30,9 @@ const OPERATIONS: readonly Operation<QueuePorts>[] = [
     const job = await findJob(ports, keyspace, id);
     return job === undefined ? null : jobView(job, toJson);
   }),
-  onJobs("retry", ["id"], (queue, { id }) => queue.retry(requireString("id", id))),
-  onJobs("remove", ["id"], (queue, { id }) => queue.remove(requireString("id", id))),
-  onJobs("cancel", ["id"], (queue, { id }) => queue.cancel(requireString("id", id))),
+  ...(["retry", "remove", "cancel"] as const).map((action) =>
+    onJobs(action, ["id", "state", "addedAt"], (queue, args) => editJob(queue, action, args)),
+  ),
   onData("drain", ["duration", "cursor"], drainQueue),
   onData("limit", ["concurrency", "rate"], (ports, { keyspace, concurrency, rate }) =>
     changeQueue(ports, keyspace, (queue) => queue.setLimits({ concurrency, rate })),

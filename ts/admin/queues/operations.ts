@@ -8,6 +8,8 @@ import { readStatus } from "./monitor.ts";
 import type { ManagedQueue, StoredJob } from "./ports.ts";
 import {
   JOB_STATES,
+  type JobAction,
+  type JobState,
   type JobsDrained,
   type JobsView,
   type JobView,
@@ -49,14 +51,32 @@ export async function listJobs(
   { keyspace, state: wanted = "dead", limit = JOBS_PAGE_DEFAULT, cursor }: JobsSelection,
 ): Promise<JobsView<StoredJob>> {
   const queue = ports.queues.source.open(await findQueue(ports, keyspace));
-  const state = JOB_STATES.find((one) => one === wanted);
-  if (state === undefined) throw invalidInput(`state must be one of ${JOB_STATES.join(", ")}`);
+  const state = requireState(wanted);
   if (typeof limit !== "number" || !Number.isInteger(limit) || limit < 1 || limit > JOBS_PAGE_MAX) {
     throw invalidInput(`limit must be an integer from 1 to ${JOBS_PAGE_MAX}`);
   }
   const from = cursor === undefined ? {} : { cursor: requireString("cursor", cursor) };
   const page = await queue.list(state, { limit, ...from });
   return { jobs: page.jobs, cursor: page.cursor ?? null };
+}
+
+function requireState(given: Json | undefined): JobState {
+  const state = JOB_STATES.find((one) => one === given);
+  if (state === undefined) throw invalidInput(`state must be one of ${JOB_STATES.join(", ")}`);
+  return state;
+}
+
+/** Changes one job. With `state`, and optionally `addedAt`, only if the job still has them. */
+export function editJob(
+  queue: ManagedQueue,
+  action: JobAction,
+  { id, state, addedAt }: { readonly [Name in "id" | "state" | "addedAt"]?: Json | undefined },
+): Promise<boolean> {
+  if (state === undefined && addedAt === undefined) return queue[action](requireString("id", id));
+  return queue.editAsSeen(action, requireString("id", id), {
+    state: requireState(state),
+    addedAt: addedAt === undefined ? undefined : requireString("addedAt", addedAt),
+  });
 }
 
 /** Looks a job up by its id. */

@@ -1,5 +1,5 @@
 /** The admin layer's access to job queues, which are implemented in a higher layer. */
-import type { JobOutcomes, JobState, QueueLimits, QueueStatus } from "./types.ts";
+import type { JobAction, JobOutcomes, JobState, QueueLimits, QueueStatus } from "./types.ts";
 
 /** A job as the queue reports it. */
 export interface StoredJob {
@@ -30,6 +30,12 @@ export interface ManagedQueue {
   retry(id: string): Promise<boolean>;
   remove(id: string): Promise<boolean>;
   cancel(id: string): Promise<boolean>;
+  /** One of the three, unless the job is no longer the one described. */
+  editAsSeen(
+    action: JobAction,
+    id: string,
+    seen: { readonly state: JobState; readonly addedAt: string | undefined },
+  ): Promise<boolean>;
   drainFor(
     duration: number,
     cursor?: number,

@@ -7,6 +7,9 @@ export const JOB_STATES = ["waiting", "delayed", "active", "dead", "completed"] 
 /** One of `JOB_STATES`. */
 export type JobState = (typeof JOB_STATES)[number];
 
+/** A change to one job. */
+export type JobAction = "retry" | "remove" | "cancel";
+
 /** A queue's job counts. */
 export interface QueueStatus {
   readonly waiting: number;

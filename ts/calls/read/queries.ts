@@ -237,6 +237,19 @@ export class Queries {
   }
 
   /** Leaves the encoded key in the writer. `null`: the keyspace has no routes. */
+  /** Asks the leader on behalf of monitoring, which must not show up in the call metrics. */
+  async uncounted(key: unknown, argument: unknown): Promise<unknown> {
+    const found = this.routed(key);
+    return this.send(found.hash, requestOf(key, found, argument), OWN_CALL, found.group, false);
+  }
+
+  private routed(key: unknown): KeyHash {
+    const found = this.hashOf(key);
+    if (found !== null) return found;
+    // An existing keyspace without routes is about to get its first shard.
+    throw this.keyspace.absence() ?? callError("NO_LEADER", "not applied", this.target);
+  }
+
   private hashOf(key: unknown): KeyHash | null {
     const { writer } = this;
     writer.reset();
@@ -257,12 +270,7 @@ export class Queries {
     call: CallSettings = OWN_CALL,
     preview?: PreviewOptions,
   ): Promise<{ readonly hash: number; readonly reply: unknown }> {
-    const found = this.hashOf(key);
-    if (found === null) {
-      // An existing keyspace without routes is about to get its first shard.
-      throw this.keyspace.absence() ?? callError("NO_LEADER", "not applied", this.target);
-    }
-    const { hash, fingerprint, group } = found;
+    const { hash, fingerprint, group } = this.routed(key);
     const request = encodeValue(shardRead.value(key, hash, fingerprint, preview));
     const reply = await this.send(hash, request, call, group, false);
     return { hash, reply };

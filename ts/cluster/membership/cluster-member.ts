@@ -1,5 +1,6 @@
 /** This node's membership in its cluster. */
 
+import { hostname } from "node:os";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { ADDRESS_LENGTH_MAX } from "../../base/limits.ts";
@@ -481,6 +482,7 @@ export class ClusterMember {
       id: nodeId,
       name: nodeName,
       zone,
+      host: hostname(),
       address,
       version: VERSION,
       incarnation,

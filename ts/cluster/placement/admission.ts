@@ -41,7 +41,7 @@ export function validateJoinRequest(description: unknown, from: Applicant): stri
 /** Copies only the known fields of a description. */
 export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
   const { id, name, zone, address, version, incarnation, modules } = description;
-  const { inMemory, featureLevel = 0, probationPeriod = 0 } = description;
+  const { host, inMemory, featureLevel = 0, probationPeriod = 0 } = description;
   return {
     id,
     name,
@@ -51,6 +51,7 @@ export function sanitizeJoiningNode(description: JoiningNode): JoiningNode {
     incarnation,
     modules,
     ...BASE_LEVEL_FLAGS,
+    ...(isBoundedString(host, ADDRESS_LENGTH_MAX) && { host }),
     ...(inMemory === true && { inMemory }),
     ...(Number.isSafeInteger(featureLevel) && featureLevel > 0 && { featureLevel }),
     ...(Number.isSafeInteger(probationPeriod) && probationPeriod > 0 && { probationPeriod }),

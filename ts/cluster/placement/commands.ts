@@ -11,6 +11,7 @@ export type JoiningNode = Pick<
   | "id"
   | "name"
   | "zone"
+  | "host"
   | "address"
   | "version"
   | "incarnation"

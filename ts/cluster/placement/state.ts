@@ -17,6 +17,8 @@ export interface FleetNode {
   readonly id: number;
   readonly name: string;
   readonly zone: string;
+  /** The host name, for operators. 0.4.0 neither sends it nor admits it from others. */
+  readonly host?: string;
   /** The advertised address, or `null` for a standalone node. */
   readonly address: string | null;
   readonly version: string;

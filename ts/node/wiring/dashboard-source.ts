@@ -6,21 +6,25 @@ import { type KeyspaceSample, total } from "../../admin/dashboard/history.ts";
 import { fairQuota } from "../../admin/dashboard/quota.ts";
 import { type ClusterCounters, type Counters, JobRates } from "../../admin/dashboard/rates.ts";
 import type { KeyspaceSummary, NodeState, NodeSummary } from "../../admin/dashboard/types.ts";
-import { shortName } from "../../admin/format.ts";
 import { byName, type Overview, overviewPoller, storedBytesOf } from "../../admin/overview.ts";
 import type { QueuePorts } from "../../admin/ports.ts";
-import type { QueueMonitor } from "../../admin/queues/monitor.ts";
+import type { QueueMonitor, QueueReading } from "../../admin/queues/monitor.ts";
 import type { GroupView, NodeView, StoredBytes } from "../../admin/types.ts";
 import { within } from "../../base/flow/deadline.ts";
 import { DASHBOARD_KEYSPACES_MAX } from "../../base/limits.ts";
 import { residentBytes } from "../../base/metrics/process-memory.ts";
 import { isAutomatic, loadRatio, type ShardCounts } from "../../base/policy.ts";
-import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
-import type { RaftKVEventEmitter, RaftKVEvents } from "../../config/logging/events.ts";
-import { redactedMessage } from "../../config/logging/redaction.ts";
+import {
+  DIRECTORY_NAME,
+  type DirectoryShard,
+  type DirectoryState,
+  type KeyspaceEntry,
+} from "../../cluster/directory/state.ts";
+import type { RaftKVEventEmitter } from "../../config/logging/events.ts";
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import { readinessOf } from "../readiness.ts";
+import { ClusterChanges, followEvents, lacksQuorum } from "./dashboard-events.ts";
 import { builtInKindOf } from "./queue-source.ts";
 
 /** Groups that the dashboard lists. */
@@ -32,8 +36,8 @@ const DASHBOARD_SHARDS_TOTAL_MAX = 4_000;
 
 /** A view waits this long for the status and the queues, and otherwise shows the previous ones. */
 const VIEW_WAIT_MS = 200;
-/** The peers' counters are used for this long after the poll that fetched them. */
-const COUNTERS_AGE_MS_MAX = 5_000;
+/** A poll's results are used for this long. It exceeds the time that a silent peer delays one. */
+const POLL_AGE_MS_MAX = 5_000;
 /** Each queue lengthens the interval between reads by this, which bounds their total rate. */
 const QUEUE_INTERVAL_MS = 100;
 
@@ -43,9 +47,8 @@ export interface ActiveNode {
   readonly keyspaces: LocalKeyspaces;
 }
 
-type EventFormatter<Name extends keyof RaftKVEvents> = (
-  ...given: RaftKVEvents[Name]
-) => Pick<EventReport, "text" | "about" | "isPassing">;
+/** The names of the groups that lack a leader or a quorum. */
+type Outage = ReadonlySet<string>;
 
 /** A data source that follows the currently active node across restarts. */
 export function dashboardSource(
@@ -60,12 +63,13 @@ export function dashboardSource(
       if (shown?.active !== now) shown = now && new NodeDashboardView(now, ports());
       return shown;
     },
-    follow: (onEvent) => follow(events, onEvent),
+    follow: (onEvent) => followEvents(events, () => shown?.cluster, onEvent),
   };
 }
 
 class NodeDashboardView implements DashboardNode {
   readonly active: ActiveNode;
+  readonly cluster: ClusterChanges;
   private readonly queues: QueueMonitor;
   private readonly poll: () => Promise<Overview>;
   private polling: Promise<Overview> | undefined;
@@ -75,6 +79,7 @@ class NodeDashboardView implements DashboardNode {
 
   constructor(active: ActiveNode, ports: QueuePorts) {
     this.active = active;
+    this.cluster = new ClusterChanges(active.core, active.keyspaces);
     this.queues = ports.queues;
     this.poll = overviewPoller(ports);
   }
@@ -88,10 +93,12 @@ class NodeDashboardView implements DashboardNode {
       disk: core.engine.statistics().journalDiskBytes,
       hits: keyspaces.metrics.cacheHits(),
     };
+    const queueIntervalMs = QUEUE_INTERVAL_MS * this.queues.source.names().length;
     const [{ status, nodes, groups, reports }, readings] = await Promise.all([
       this.overview(),
-      this.queues.read(VIEW_WAIT_MS, QUEUE_INTERVAL_MS * this.queues.source.names().length),
+      this.queues.read(VIEW_WAIT_MS, queueIntervalMs),
     ]);
+    const outage = this.outage();
     const { node, version, healthy, problems, warnings, transactions, schedules } = status;
     return {
       ...{ node, version, healthy, problems, warnings, transactions, storage },
@@ -100,11 +107,13 @@ class NodeDashboardView implements DashboardNode {
       nodes: nodes.map(nodeOf),
       groupCount: groups.length,
       groups: [...groups].sort((a, b) => rank(a) - rank(b)).slice(0, DASHBOARD_GROUPS_MAX),
-      ...keyspacesOf(keyspaces, groups, reports),
+      ...keyspacesOf(keyspaces, groups, reports, outage),
       decisions: status.decisions ?? [],
       busyShards: status.busyShards ?? [],
       loadInterval: core.settings.statsCollectionInterval,
-      queues: this.jobRates.summarize(readings),
+      queues: this.jobRates.summarize(
+        readings.map((it) => currentOf(it, queueIntervalMs, keyspaces.directory, outage)),
+      ),
       clients: status.clients,
       ...((schedules.total > 0 || schedules.unreadable.length > 0) && { schedules }),
     };
@@ -119,20 +128,44 @@ class NodeDashboardView implements DashboardNode {
         return overview;
       })
       .finally(() => (this.polling = undefined));
-    if (this.latest === undefined) return this.polling;
+    const before = this.recent();
+    if (before === undefined) return this.polling;
     // The next view polls again, and this node may be closing.
     await within(this.polling, VIEW_WAIT_MS, undefined).catch(() => undefined);
-    return this.latest;
+    return this.latest ?? before;
+  }
+
+  private recent(): Overview | undefined {
+    return performance.now() - this.latestAt < POLL_AGE_MS_MAX ? this.latest : undefined;
+  }
+
+  /** Without a viewer there is no poll, and only the loss of a quorum is noticed. */
+  private outage(): Outage {
+    const { fleet, controller } = this.active.core;
+    const gone = controller.unreachableNodes();
+    const groups = [
+      ...(gone.size === 0 ? [] : fleet.groups.values().filter((it) => lacksQuorum(it, gone))),
+      ...(this.recent()?.groups.filter(({ state }) => state === "no leader") ?? []),
+    ];
+    return new Set(groups.map(({ name }) => name));
+  }
+
+  changes(): EventReport[] {
+    const { cluster } = this;
+    const polled = this.recent()?.groups.filter(({ state }) => state !== "removing") ?? [];
+    return [
+      ...cluster.ofNodes(),
+      ...polled.flatMap(({ name, leader }) => cluster.ofPolledLeader(name, leader)),
+    ];
   }
 
   sampled(): KeyspaceSample[] {
-    return sampledOf(this.active.keyspaces.directory);
+    return sampledOf(this.active.keyspaces.directory, this.outage());
   }
 
   counters(): ClusterCounters {
     const { core } = this.active;
-    const polled =
-      performance.now() - this.latestAt < COUNTERS_AGE_MS_MAX ? this.latest : undefined;
+    const polled = this.recent();
     const byNode = new Map<number, Counters>();
     let inFlight = 0;
     for (const [node, report] of polled?.reports ?? []) {
@@ -151,43 +184,23 @@ class NodeDashboardView implements DashboardNode {
   }
 }
 
-function follow(events: RaftKVEventEmitter, onEvent: (event: EventReport) => void): () => void {
-  const undo: (() => void)[] = [];
-  const subscribe = <Name extends keyof RaftKVEvents>(kind: Name, format: EventFormatter<Name>) => {
-    const listener = (...given: unknown[]) =>
-      onEvent({ at: Date.now(), kind, ...format(...(given as RaftKVEvents[Name])) });
-    events.on(kind as "warning", listener);
-    undo.push(() => events.off(kind as "warning", listener));
-  };
-  const waiting = (pause: number) => `keys were unavailable for ${Math.round(pause)} ms`;
-  subscribe("split", ({ from, to, pause }) => ({
-    text: `${from} gave half of its range to ${to}; ${waiting(pause)}`,
-    about: `split ${to}`,
-  }));
-  subscribe("merge", ({ from, to, pause }) => ({
-    text: `${from} was merged into ${to}; ${waiting(pause)}`,
-    about: `merge ${from}`,
-  }));
-  subscribe("leaderChange", ({ group, node }) => ({
-    text: node === null ? `${group} has no leader` : `${group} is led by ${shortName(node)}`,
-    about: `leader of ${group}`,
-    isPassing: node === null,
-  }));
-  const plain = (text: string) => ({ text, about: text });
-  subscribe("nodeUnreachable", ({ node }) => plain(`${shortName(node)} is unreachable`));
-  subscribe("nodePurged", ({ node }) =>
-    plain(`${shortName(node)} was declared lost and is being replaced`),
-  );
-  subscribe("replicaDivergence", ({ group, node }) =>
-    plain(`the replica of ${group} on ${shortName(node)} differs`),
-  );
-  subscribe("warning", (warning) => {
-    const text = redactedMessage(warning);
-    return plain(text.startsWith(warning.code) ? text : `${warning.code}: ${text}`);
-  });
-  return () => {
-    for (const each of undo) each();
-  };
+/** The directory keeps a shard's last statistics while it, or the shard, cannot renew them. */
+function statisticsOf({ name, statistics }: DirectoryShard, outage: Outage): ShardCounts | null {
+  return outage.has(name) || outage.has(DIRECTORY_NAME) ? null : statistics;
+}
+
+/** The monitor keeps a queue's last status while a read is pending, which can take seconds. */
+function currentOf(
+  reading: QueueReading,
+  intervalMs: number,
+  directory: DirectoryState | undefined,
+  outage: Outage,
+): QueueReading {
+  const shards = directory?.keyspaces.get(reading.keyspace)?.shards ?? [];
+  const isDown = shards.length > 0 && shards.every(({ name }) => outage.has(name));
+  if (!isDown && reading.ageMs < intervalMs + POLL_AGE_MS_MAX) return reading;
+  const error = isDown ? "NO_LEADER" : (reading.error ?? "TIMEOUT");
+  return { ...reading, status: null, error, totals: undefined };
 }
 
 /** Unhealthy groups come first. */
@@ -206,29 +219,38 @@ function keyspacesOf(
   local: LocalKeyspaces,
   groups: readonly GroupView[],
   reports: Overview["reports"],
+  outage: Outage,
 ): Pick<NodeState, "keyspaceCount" | "keyspaces"> {
-  const leaders = new Map(groups.map(({ name, leader }) => [name, leader]));
+  const leaders = new Map(
+    groups.map(({ name, leader }) => [name, outage.has(name) ? null : leader]),
+  );
   const known = [...(local.directory?.keyspaces.values() ?? [])].sort(byName);
   const workflows = local.directory?.workflows ?? new Map();
   const listed = known.slice(0, DASHBOARD_KEYSPACES_MAX);
   const counts = listed.map(({ shards }) => shards.length);
   const shardsMax = fairQuota(counts, DASHBOARD_SHARDS_MAX, DASHBOARD_SHARDS_TOTAL_MAX);
-  const automatic = listed.filter(({ policy }) => isAutomatic(policy));
-  const stored = storedBytesOf(automatic, reports);
+  const stored = storedBytesOf(listed, reports);
+  for (const name of outage) stored.delete(name);
   return {
     keyspaceCount: known.length,
     keyspaces: listed.map((keyspace) => ({
-      ...keyspaceOf(keyspace, workflows, leaders, stored, shardsMax),
+      ...keyspaceOf(keyspace, workflows, { leaders, stored, outage }, shardsMax),
       kind: builtInKindOf(keyspace, local),
     })),
   };
 }
 
+/** What the members report about shards, by name. */
+interface PolledShards {
+  readonly leaders: ReadonlyMap<string, string | null>;
+  readonly stored: ReadonlyMap<string, StoredBytes>;
+  readonly outage: Outage;
+}
+
 function keyspaceOf(
   { name, policy, settings, shards }: KeyspaceEntry,
   workflows: DirectoryState["workflows"],
-  leaders: ReadonlyMap<string, string | null>,
-  stored: ReadonlyMap<string, StoredBytes>,
+  { leaders, stored, outage }: PolledShards,
   shardsMax: number,
 ): Omit<KeyspaceSummary, "kind"> {
   const doing = (lock: number | null) => {
@@ -236,38 +258,45 @@ function keyspaceOf(
     return workflow === undefined ? null : `${workflow.kind}: ${workflow.step}`;
   };
   const filled = (shard: string, statistics: ShardCounts | null) => {
-    if (!isAutomatic(policy)) return { filled: statistics ? loadRatio(policy, statistics) : 0 };
+    if (!isAutomatic(policy)) return { filled: statistics ? loadRatio(policy, statistics) : null };
     const found = stored.get(shard);
-    return { filled: found ? found.bytes / found.bytesMax : 0, stored: found };
+    return { filled: found ? found.bytes / found.bytesMax : null, stored: found };
   };
   return {
     name,
     policy: isAutomatic(policy) ? "automatic" : policy,
     decisions: settings.decisions ?? [],
     count: shards.length,
-    keys: total(shards.map(({ statistics }) => statistics?.keys ?? null)),
-    shards: shards.slice(0, shardsMax).map(({ statistics, lock, ...shard }) => ({
-      name: shard.name,
-      start: shard.start,
-      end: shard.end,
-      doing: doing(lock),
-      keys: statistics?.keys ?? null,
-      size: statistics?.size ?? null,
-      load: statistics?.load ?? null,
-      ...filled(shard.name, statistics),
-      leader: leaders.get(shard.name) ?? null,
-    })),
+    keys: total(shards.map((shard) => statisticsOf(shard, outage)?.keys ?? null)),
+    bytes: total(shards.map((shard) => stored.get(shard.name)?.bytes ?? null)) ?? undefined,
+    withoutLeader: shards.filter((shard) => outage.has(shard.name)).length,
+    shards: shards.slice(0, shardsMax).map((shard) => {
+      const statistics = statisticsOf(shard, outage);
+      return {
+        name: shard.name,
+        start: shard.start,
+        end: shard.end,
+        doing: doing(shard.lock),
+        keys: statistics?.keys ?? null,
+        size: statistics?.size ?? null,
+        load: statistics?.load ?? null,
+        bytes: stored.get(shard.name)?.bytes,
+        ...filled(shard.name, statistics),
+        leader: leaders.get(shard.name) ?? null,
+      };
+    }),
   };
 }
 
-function sampledOf(directory: DirectoryState | undefined): KeyspaceSample[] {
-  const known = [...(directory?.keyspaces.values() ?? [])].sort(byName);
+function sampledOf(directory: DirectoryState | undefined, outage: Outage): KeyspaceSample[] {
+  const known = [...(directory?.keyspaces.values() ?? [])];
+  // This runs without viewers too, and sorting loads megabytes of collation data.
+  if (known.length > DASHBOARD_KEYSPACES_MAX) known.sort(byName);
   return known.slice(0, DASHBOARD_KEYSPACES_MAX).map(({ name, shards }) => ({
     name,
-    shards: shards.map(({ start, statistics }) => ({
-      start,
-      load: statistics?.load ?? null,
-      keys: statistics?.keys ?? null,
-    })),
+    shards: shards.map((shard) => {
+      const statistics = statisticsOf(shard, outage);
+      return { start: shard.start, load: statistics?.load ?? null, keys: statistics?.keys ?? null };
+    }),
   }));
 }

@@ -6,6 +6,7 @@ import { type Drained, Drainer } from "./drain.ts";
 import { clearDeadJobs, JobEditor } from "./edits.ts";
 import type { QueueCounts, QueueTotals } from "./head-queries.ts";
 import { checkLimits, type LimitChanges } from "./limits.ts";
+import type { EditAction } from "./module.ts";
 import { type Failure, type JobRecord, readRecord } from "./record.ts";
 import { asOf, itemOf, type JobState, type Segment } from "./segment.ts";
 import type { QueueLimits } from "./state.ts";
@@ -260,6 +261,22 @@ export class QueueAdmin<Data = unknown> {
     const { store } = this;
     this.flush();
     return store.keyspace.beforeClose(store.inOrder(id, () => this.editor.edit("cancel", id)));
+  }
+
+  /**
+   * @internal Retries, removes or cancels a job only if it is still what an operator saw. `addedAt`
+   * tells it from a later job with the same id.
+   */
+  async editAsSeen(
+    action: EditAction,
+    id: string,
+    { state, addedAt }: { readonly state: JobState; readonly addedAt: string | undefined },
+  ): Promise<boolean> {
+    const found = await this.store.locate(id);
+    const job = found && asOf(found.job, found.now);
+    if (job?.state !== state) return false;
+    if (addedAt !== undefined && toJobInfo(job).addedAt?.toJSON() !== addedAt) return false;
+    return this.store.keyspace.beforeClose(this.editor.edit(action, id, [job.first, state]));
   }
 
   /**

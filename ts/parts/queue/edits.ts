@@ -5,7 +5,14 @@ import type { Located } from "./archive/lookup.ts";
 import { MOVE_BYTES_MAX, MOVE_KEYS_MAX } from "./archive/moves.ts";
 import { isNumericId, PRIORITY_MAX } from "./job.ts";
 import type { EditAction, EditResult } from "./module.ts";
-import { type JobState, type Segment, segmentBytes, slice } from "./segment.ts";
+import {
+  isAsSeen,
+  type JobState,
+  type SeenJob,
+  type Segment,
+  segmentBytes,
+  slice,
+} from "./segment.ts";
 import type { QueueStore } from "./store.ts";
 
 const STATES_OF: Readonly<Record<EditAction, readonly JobState[]>> = {
@@ -26,6 +33,7 @@ interface Cost {
 interface Edit {
   readonly action: EditAction;
   readonly id: string;
+  readonly seen: SeenJob | undefined;
   readonly cost: Cost;
   readonly resolve: (isApplied: boolean) => void;
   readonly reject: (error: unknown) => void;
@@ -47,20 +55,21 @@ export class JobEditor {
     this.store = store;
   }
 
-  /** Returns whether there was a job to which the action applies. */
-  async edit(action: EditAction, id: string): Promise<boolean> {
+  /** Returns whether there was a job to which the action applies, and which matches `seen`. */
+  async edit(action: EditAction, id: string, seen?: SeenJob): Promise<boolean> {
     // A duplicate in the inbox must be dropped while the id is still taken.
     if (action === "remove" && !isNumericId(id)) await this.store.emptyInbox();
     // Repeats only if the job itself has changed, or the move was outdated, which `Archive` bounds.
     for (;;) {
-      const result = await this.editHead({ type: action, id, canWait: true });
+      const result = await this.editHead({ type: action, id, canWait: true, seen });
       if (result === true) return true;
       const found = await this.store.locate(id);
+      if (seen && !(found && isAsSeen(found.job, found.now, seen))) return false;
       const isRetired = !found && (result === "wait" || (await this.isArchivedId(action, id)));
       const cost = isRetired ? costOfId(id) : costOf(action, found);
       if (cost === undefined) return false;
       const isApplied = await new Promise<boolean>((resolve, reject) => {
-        this.pending.add({ action, id, cost, resolve, reject });
+        this.pending.add({ action, id, seen, cost, resolve, reject });
         if (this.pending.size === 1) this.requestTurn();
       });
       if (isApplied) return true;
@@ -71,6 +80,7 @@ export class JobEditor {
     type: EditAction;
     id: string;
     canWait?: true;
+    seen: SeenJob | undefined;
   }): Promise<EditResult> {
     const result = await this.store.command<EditResult>(command);
     if (result !== "stopped") return result;
@@ -113,14 +123,15 @@ export class JobEditor {
 
   /** Applies an edit unless that takes a move. In that case it returns the job's place. */
   private async applyInHead(edit: Edit): Promise<ArchivedEdit | undefined> {
-    const { action, id } = edit;
+    const { action, id, seen } = edit;
     const found = await this.store.lookup.locate(id, true);
+    if (seen && !(found && isAsSeen(found.job, found.now, seen))) return undefined;
     if (found?.archived !== undefined) {
       const cost = costOf(action, found);
       return cost && { ...edit, cost, job: found.job, segment: found.archived.segment };
     }
     if (!found && (await this.isArchivedId(action, id))) return { ...edit, cost: costOfId(id) };
-    await this.editHead({ type: action, id }).then(
+    await this.editHead({ type: action, id, seen }).then(
       (result) => edit.resolve(result === true),
       edit.reject,
     );

@@ -40,6 +40,7 @@ import { type LimitChanges, leaseWithinLimits, limitWait, setLimits, UNNAMED } f
 import { detectObjects, packRecords } from "./packing.ts";
 import { awaitsTrial } from "./poison-jobs.ts";
 import type { JobRecord } from "./record.ts";
+import { describe, isAsSeen, type SeenJob } from "./segment.ts";
 import { emptyQueue, pad, type QueueState, tokenOf } from "./state.ts";
 import {
   add,
@@ -131,7 +132,13 @@ type HeadCommand =
    * Edits a job in the head, and returns an `EditResult`. With `canWait` it leaves inactive jobs
    * alone during an eviction, which it could spoil again and again.
    */
-  | { readonly type: EditAction; readonly id: string; readonly canWait?: true }
+  | {
+      readonly type: EditAction;
+      readonly id: string;
+      readonly canWait?: true;
+      /** Limits the edit to this job in this state. A leader of 0.4.0 ignores it. */
+      readonly seen?: SeenJob | undefined;
+    }
   /** See `drain` and `setLimits`. */
   | { readonly type: "drain"; readonly before: number; readonly isLast: boolean }
   | { readonly type: "limit"; readonly changes: LimitChanges }
@@ -401,11 +408,12 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
 
 function editJob(
   state: QueueState,
-  { type, id, canWait }: Extract<HeadCommand, { type: EditAction }>,
+  { type, id, canWait, seen }: Extract<HeadCommand, { type: EditAction }>,
   now: number,
 ): EditResult {
   if (typeof id !== "string") throw unknownRequest("command", OPERATOR_COMMANDS);
   const job = find(state, id);
+  if (seen && (job === undefined || !isAsSeen(describe(state, job), now, seen))) return false;
   const { archive } = state;
   const waits = canWait && archive && isTurnTaken(archive, now) && needsEviction(state);
   if (job === undefined) {

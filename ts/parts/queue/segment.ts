@@ -105,6 +105,14 @@ export function asOf(segment: Segment | undefined, now: number): Segment | undef
   return { ...segment, state: "waiting", rank: PRIORITY_MAX - (segment.note?.[0] ?? 0) };
 }
 
+/** A job as somebody saw it, who wants to edit no other. */
+export type SeenJob = readonly [job: number, state: JobState];
+
+/** Whether a job is still the one that was seen, and in that state. */
+export function isAsSeen(job: Segment | undefined, now: number, [first, state]: SeenJob): boolean {
+  return job?.first === first && asOf(job, now)?.state === state;
+}
+
 /** Returns the numbers of the head's jobs of one state, in order. `now` applies as in `asOf`. */
 export function jobsIn(state: QueueState, wanted: JobState, now = 0): number[] {
   switch (wanted) {

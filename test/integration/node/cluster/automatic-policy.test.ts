@@ -26,7 +26,9 @@ test("a shard splits by its stored bytes, merges when they are gone, and status 
   await waitForShards(node, "kv", 2);
   const { address } = await node.fleet.dashboard({ port: 0 });
   await waitForView(address, ({ happenings, keyspaces }) => {
-    const isHalfFull = keyspaces[0]?.shards.every(({ filled }) => filled > 0.3 && filled < 0.7);
+    const isHalfFull = keyspaces[0]?.shards.every(
+      ({ filled }) => filled !== null && filled > 0.3 && filled < 0.7,
+    );
     return isHalfFull === true && happenings.some(({ text }) => text.includes("above the limit"));
   });
   for (const key of keys.slice(10)) await keyspace.command(key, "unset");

@@ -67,7 +67,7 @@ it("a node counts towards other groups' majorities although one of its groups ha
   const name = await other.fleet.nodeName();
   await expect.poll(async () => (await other.fleet.admin.safeToStop(name)).reasons).toEqual([]);
   const reasons = (await back.fleet.readiness()).reasons.join();
-  expect(reasons).toMatch(/1 groups of this node cannot reach a leader/);
+  expect(reasons).toMatch(/1 group of this node cannot reach a leader/);
   expect(reasons).not.toMatch(/do not stop another node/);
   await eventually("another node to be ready", async () => (await other.fleet.readiness()).ready);
 });

@@ -1,6 +1,6 @@
 /** Requests for stored data, which need more access than the event stream. */
 import { byId, setText } from "./dom.ts";
-import { storedToken, storeToken } from "./token.ts";
+import { authorizationOf, cleanToken, storedToken, storeToken } from "./token.ts";
 
 /** The browser's requests otherwise have no timeout. */
 const REQUEST_TIMEOUT_MS = 30_000;
@@ -31,7 +31,7 @@ export class DataClient {
   constructor() {
     this.form.addEventListener("submit", (event) => {
       event.preventDefault();
-      storeToken("data", this.input.value.trim());
+      storeToken("data", cleanToken(this.input.value));
       this.input.value = "";
       for (const listener of this.listeners) listener();
     });
@@ -50,14 +50,13 @@ export class DataClient {
   /** Posts to one of `DATA_PATHS`. `signal` discards the result. @throws RequestFailed */
   async post<T>(path: string, body: object, signal: AbortSignal): Promise<T> {
     const token = storedToken("data") ?? storedToken("page");
-    const authorization = token === undefined ? {} : { authorization: `Bearer ${token}` };
     let response: Response;
     let answer: unknown;
     try {
       // A relative URL also works behind a proxy that adds a path prefix.
       response = await fetch(path.slice(1), {
         method: "POST",
-        headers: { "content-type": "application/json", ...authorization },
+        headers: { "content-type": "application/json", ...authorizationOf(token) },
         body: JSON.stringify(body),
         signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]),
       });
@@ -71,7 +70,8 @@ export class DataClient {
     if (response.ok) return answer as T;
     const { error } = Object(answer) as { error?: { message?: string; outcome?: string } };
     const message = sentence(error?.message ?? `the server answered ${response.status}`);
-    if (isLocked) setText(byId("unlock-problem"), message);
+    const refusal = storedToken("data") === undefined ? "" : "This token was refused. ";
+    if (isLocked) setText(byId("unlock-problem"), refusal + message);
     throw new RequestFailed(message, { isLocked, mayHaveRun: error?.outcome === "unknown" });
   }
 }

@@ -1,7 +1,7 @@
 /** The events panel. */
 import type { ClusterEvent, View } from "../types.ts";
 import { byId, createElement, KeyedList, makeScrollable, setClass, setText } from "./dom.ts";
-import { clock, withHosts } from "./format.ts";
+import { clock, withHosts, withLocalTimes } from "./format.ts";
 
 /** The label and severity of each event kind. */
 const KINDS: Readonly<Record<string, readonly [name: string, level: string]>> = {
@@ -10,6 +10,9 @@ const KINDS: Readonly<Record<string, readonly [name: string, level: string]>> = 
   policy: ["Policy", ""],
   leaderChange: ["Leader", ""],
   nodeUnreachable: ["Unreachable", "bad"],
+  nodeReachable: ["Reachable", ""],
+  quorumLost: ["No quorum", "bad"],
+  quorumRegained: ["Quorum", ""],
   nodePurged: ["Lost node", "bad"],
   replicaDivergence: ["Divergence", "bad"],
   warning: ["Warning", "warn"],
@@ -33,7 +36,7 @@ export class Events {
     makeScrollable(byId("events-box"), "Events");
   }
 
-  update({ happenings, nodes }: View): void {
+  update({ happenings, nodes, at: now }: View): void {
     this.none.hidden = happenings.length > 0;
     setText(
       byId("events-count"),
@@ -48,7 +51,7 @@ export class Events {
         time.dateTime = new Date(event.at).toISOString();
         setText(kind, name);
         setClass(kind, `kind ${level}`);
-        setText(text, withHosts(event.text, { nodes }));
+        setText(text, withLocalTimes(withHosts(event.text, { nodes }), now));
       },
     );
   }

@@ -19,7 +19,8 @@ export function compact(value: number): string {
 /** A size in the units in which the policy's limits are given, such as `256 MiB`. */
 export function bytes(value: number): string {
   if (value < 1024) return `${count(value)} B`;
-  return value < 2 ** 20 ? `${count(value / 1024)} KiB` : `${trimmed(value / 2 ** 20)} MiB`;
+  if (value < 2 ** 20) return `${count(value / 1024)} KiB`;
+  return value < 2 ** 30 ? `${trimmed(value / 2 ** 20)} MiB` : `${trimmed(value / 2 ** 30)} GiB`;
 }
 
 /** Says when a keyspace's shards split. */
@@ -86,6 +87,11 @@ export function clock(at: number): string {
 export function moment(at: number, now: number): string {
   const day = (time: number) => new Date(time).toLocaleDateString("en-GB");
   return day(at) === day(now) ? clock(at) : `${day(at)} ${clock(at)}`;
+}
+
+/** Rewrites the UTC timestamps in a node's message like the page's other times. */
+export function withLocalTimes(text: string, now: number): string {
+  return text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => moment(Date.parse(time), now));
 }
 
 /** A range as a percentage of the hash space. */

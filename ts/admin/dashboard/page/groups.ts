@@ -10,6 +10,7 @@ const LEVELS: Readonly<Record<GroupSummary["state"], string>> = {
   new: "warn",
   removing: "warn",
   "no leader": "bad",
+  unknown: "",
 };
 
 /** A group with its nodes as text. */

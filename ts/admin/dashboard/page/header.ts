@@ -12,14 +12,16 @@ export class Header {
   private readonly announcer: Announcer;
   private healthText = "";
   private condition: ConnectionState["name"] = "connecting";
-  private at: number | undefined;
+  private view: View | undefined;
 
   constructor(announcer: Announcer) {
     this.announcer = announcer;
+    // The overview, with the problems at its top, appears only after the navigation.
+    byId("health").addEventListener("click", () => scrollTo({ top: 0 }));
   }
 
   update(view: View): void {
-    this.at = view.at;
+    this.view = view;
     setText(byId("cluster"), view.cluster);
     const { text, level } = healthOf(view);
     const chip = byId("health");
@@ -30,8 +32,9 @@ export class Header {
     }
     this.healthText = text;
     const load = `Load is measured ${per(view.loadInterval)}.`;
+    const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
     const served = `Served by ${withHosts(shortName(view.node), view)}, raft-kv ${view.version}.`;
-    setText(byId("footer"), `${served} ${coverageOf(view)} ${load}`);
+    setText(byId("footer"), `${served} ${coverageOf(view)} ${load} Times are in ${zone}.`);
   }
 
   /** Shows the connection state. */
@@ -39,11 +42,13 @@ export class Header {
     const element = byId("connection");
     const { name } = condition;
     setClass(element, name === "lost" ? "connection away" : "connection");
-    const since = this.at === undefined ? "" : `, as of ${clock(this.at)}`;
+    const { view } = this;
+    const since = view === undefined ? "" : `, as of ${clock(view.at)}`;
+    const server = view === undefined ? location.host : withHosts(shortName(view.node), view);
     if (name === "live") fillState(element, "Live", "good");
     if (name === "connecting") fillState(element, "Connecting", "");
     if (name === "lost") {
-      fillState(element, `Not live${since}: ${condition.reason}. Retrying`, "warn");
+      fillState(element, `Not live${since}: ${condition.reason(server)}. Retrying`, "warn");
     }
     if (name === "refused") fillState(element, "Locked", "");
     if (name !== this.condition && this.condition !== "connecting") {

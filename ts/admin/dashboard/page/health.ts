@@ -8,7 +8,7 @@ export function problemsOf({ groups, reasons, problems }: View): string[] {
   return [
     ...problems.map((problem) => `Problem: ${problem}.`),
     ...reasons
-      .filter((reason) => lost.length === 0 || !reason.includes("have no leader"))
+      .filter((reason) => lost.length === 0 || !/ha(?:s|ve) no leader/.test(reason))
       .map((reason) => `This node: ${reason}.`),
   ];
 }
@@ -20,6 +20,7 @@ export function warningsOf({ warnings }: View): string[] {
 
 /** The state of the cluster in a few words. */
 export function healthOf(view: View): { readonly text: string; readonly level: string } {
+  if (view.isStale) return { text: "health unknown", level: "" };
   const problems = problemsOf(view);
   if (problems.length > 0) return { text: pluralize(problems.length, "problem"), level: "bad" };
   const moving = view.groups.filter(({ state }) => state !== "ok").length;

@@ -1,13 +1,14 @@
 /** The queue view's table of jobs, and the dialog for one job. */
-import type { JobState } from "../../queues/types.ts";
+import type { JobAction, JobState } from "../../queues/types.ts";
 import type { ListedJob } from "../types.ts";
 import { showDetail } from "./detail.ts";
 import { createElement, setAttribute } from "./dom.ts";
 import { count, moment, previewText, stateName } from "./format.ts";
+import type { JobRow } from "./job-rows.ts";
 import { type Column, fillButton, Table } from "./table.ts";
 
-/** A change to one job. */
-export type JobAction = "retry" | "remove" | "cancel";
+/** Receives the job as the operator saw it. */
+type Act = (action: JobAction, job: ListedJob) => void;
 
 const ACTIONS: Readonly<Record<JobState, readonly JobAction[]>> = {
   dead: ["retry", "remove"],
@@ -34,53 +35,46 @@ const TIME_OF_STATE = {
 } as const;
 
 /** A table with the columns that matter in one state. */
-export function jobTable(
-  state: JobState,
-  act: (action: JobAction, id: string) => void,
-): Table<ListedJob> {
+export function jobTable(state: JobState, act: Act): Table<JobRow> {
   const time = TIME_OF_STATE[state];
-  const columns: Column<ListedJob>[] = [
+  const columns: Column<JobRow>[] = [
     {
       title: "Job",
       kind: "key",
-      fill: (cell, job) => fillButton(cell, job.id, () => showJob(job)),
+      fill: (cell, { job }) => fillButton(cell, job.id, () => showJob(job)),
     },
   ];
   if (state === "dead" || state === "delayed") {
     const title = state === "dead" ? "Error" : "Last error";
-    columns.push({ title, kind: "value", text: ({ error = "" }) => firstLine(error) });
+    columns.push({ title, kind: "value", text: ({ job }) => firstLine(job.error ?? "") });
   }
   if (state === "active") {
-    columns.push({ title: "Progress", kind: "value", text: progressText });
+    columns.push({ title: "Progress", kind: "value", text: ({ job }) => progressText(job) });
   }
   columns.push(
-    { title: "Data", kind: "value", text: ({ summary }) => previewText(summary) },
-    { title: "Failed attempts", kind: "number", text: ({ attempts }) => count(attempts) },
-    { title: TIME_NAMES[time], kind: "secondary", text: (job) => timeText(job[time]) },
+    { title: "Data", kind: "value", text: ({ job }) => previewText(job.summary) },
+    { title: "Failed attempts", kind: "number", text: ({ job }) => count(job.attempts) },
+    { title: TIME_NAMES[time], kind: "secondary", text: ({ job }) => timeText(job[time]) },
   );
-  const fill = (cell: HTMLElement, { id }: ListedJob) => {
-    // A row belongs to one id for as long as it exists.
-    if (cell.childElementCount > 0) return;
-    cell.append(...ACTIONS[state].map((action) => actionButton(action, id, act)));
+  const fill = (cell: HTMLElement, { job, isSpent }: JobRow) => {
+    cell.parentElement?.classList.toggle("spent", isSpent);
+    for (const [at, action] of ACTIONS[state].entries()) {
+      const button = cell.querySelectorAll("button")[at] ?? cell.appendChild(actionButton(action));
+      setAttribute(button, "aria-label", `${ACTION_NAMES[action]} job ${job.id}`);
+      button.disabled = isSpent;
+      button.onclick = () => act(action, job);
+    }
   };
   columns.push({ title: "Actions", kind: "actions", fill });
   return new Table("Jobs", columns);
 }
 
-function actionButton(
-  action: JobAction,
-  id: string,
-  act: (action: JobAction, id: string) => void,
-): HTMLElement {
-  const text = ACTION_NAMES[action];
-  const button = createElement("button", {
-    text,
+function actionButton(action: JobAction): HTMLButtonElement {
+  return createElement("button", {
+    text: ACTION_NAMES[action],
     class: action === "retry" ? "retry" : "remove",
     attributes: { type: "button" },
   });
-  setAttribute(button, "aria-label", `${text} job ${id}`);
-  button.addEventListener("click", () => act(action, id));
-  return button;
 }
 
 function showJob(job: ListedJob): void {

@@ -6,7 +6,7 @@ import { closeDetail, showDetail } from "./detail.ts";
 import { byId, makeScrollable, setText } from "./dom.ts";
 import { age, count, pluralize, previewText } from "./format.ts";
 import { Pager } from "./pager.ts";
-import { keyspaceLink } from "./route.ts";
+import { type KeyspaceRoute, linkOf } from "./route.ts";
 import { fillButton, Table } from "./table.ts";
 
 /** The table shows this much of a key. The dialog shows all of it. */
@@ -16,7 +16,7 @@ const KEY_CHARACTERS_MAX = 200;
 export class KeyBrowser {
   private readonly client: DataClient;
   private readonly input = byId<HTMLInputElement>("prefix");
-  private readonly pager = new Pager("keys", () => void this.load());
+  private readonly pager = new Pager("keys");
   private readonly table = new Table<BrowsedKey>("Keys", [
     {
       title: "Key",
@@ -32,7 +32,7 @@ export class KeyBrowser {
     { title: "TTL", kind: "number", text: ttlText },
     { title: "Shard", kind: "secondary", text: ({ shard }) => shard },
   ]);
-  private shown: { readonly keyspace: string; readonly prefix: string } | undefined;
+  private shown: KeyspaceRoute | undefined;
   private request = new AbortController();
 
   constructor(client: DataClient) {
@@ -43,22 +43,19 @@ export class KeyBrowser {
     byId("prefix-form").addEventListener("submit", (event) => {
       event.preventDefault();
       if (this.shown === undefined) return;
-      const { keyspace, prefix } = this.shown;
-      if (this.input.value !== prefix) {
-        location.hash = keyspaceLink(keyspace, "keys", this.input.value);
-        return;
-      }
-      this.pager.reset();
-      void this.load();
+      const link = linkOf(this.shown, { prefix: this.input.value, cursors: [] });
+      if (link === linkOf(this.shown)) void this.load();
+      else location.hash = link;
     });
   }
 
-  /** Loads the first page, unless this selection is already shown. */
-  show(keyspace: string, prefix: string): void {
-    if (this.shown?.keyspace === keyspace && this.shown.prefix === prefix) return;
-    this.leave();
-    this.shown = { keyspace, prefix };
-    this.input.value = prefix;
+  /** Loads the route's page, unless it is already shown. */
+  show(route: KeyspaceRoute): void {
+    const before = this.shown;
+    if (before !== undefined && linkOf(before) === linkOf(route)) return;
+    if (before?.keyspace !== route.keyspace || before.prefix !== route.prefix) this.leave();
+    this.shown = route;
+    this.input.value = route.prefix;
     void this.load();
   }
 
@@ -67,7 +64,6 @@ export class KeyBrowser {
     if (this.shown === undefined) return;
     this.shown = undefined;
     this.request.abort();
-    this.pager.reset();
     this.client.dismiss();
     this.render(undefined, "");
     closeDetail();
@@ -78,13 +74,12 @@ export class KeyBrowser {
     const signal = this.nextRequest();
     setText(byId("keys-status"), "Loading…");
     try {
-      const body = { ...this.shown, cursor: this.pager.cursor };
+      const { keyspace, prefix, cursors } = this.shown;
+      const body = { keyspace, prefix, cursor: cursors.at(-1) };
       const page = await this.client.post<BrowsedPage>(DATA_PATHS.keys, body, signal);
-      this.pager.loaded(page.cursor);
       this.render(page, "");
     } catch (error) {
       if (signal.aborted) return;
-      this.pager.loaded(null);
       this.render(undefined, problemOf(error));
     }
   }
@@ -93,19 +88,20 @@ export class KeyBrowser {
     const entries = page?.entries ?? [];
     setText(byId("keys-problem"), problem);
     byId("keys").hidden = entries.length === 0;
-    byId("keys-pages").hidden = this.pager.page === 1 && (page?.cursor ?? null) === null;
+    this.pager.loaded(this.shown, page?.cursor ?? null);
     this.table.update(entries, ({ key }) => JSON.stringify(key));
     byId("keys").scrollTop = 0;
     setText(byId("keys-status"), page === undefined ? "" : this.statusOf(page));
   }
 
   private statusOf({ entries, order, scanned, cursor }: BrowsedPage): string {
+    const number = (this.shown?.cursors.length ?? 0) + 1;
     const isFiltered = this.shown?.prefix !== "";
     if (entries.length === 0 && cursor === null) {
-      if (this.pager.page > 1) return "There are no further keys.";
+      if (number > 1) return "There are no further keys.";
       return isFiltered ? "No key has this prefix." : "The keyspace has no keys.";
     }
-    const page = `Page ${count(this.pager.page)}: ${pluralize(entries.length, "key")}`;
+    const page = `Page ${count(number)}: ${pluralize(entries.length, "key")}`;
     if (order === "key") return `${page}, in key order.`;
     if (!isFiltered) return `${page}, in hash order.`;
     const more = cursor === null ? "" : " Next continues the search.";

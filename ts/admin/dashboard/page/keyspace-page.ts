@@ -3,7 +3,7 @@ import type { KeyspaceSummary, View } from "../types.ts";
 import { totalOf } from "./cells.ts";
 import type { DataClient } from "./data-client.ts";
 import { byId, markCurrent, setAttribute, setText } from "./dom.ts";
-import { compact, kindName, per, pluralize } from "./format.ts";
+import { bytes, compact, kindName, per, pluralize } from "./format.ts";
 import { KeyBrowser } from "./key-browser.ts";
 import type { Model } from "./model.ts";
 import { Policy } from "./policy.ts";
@@ -11,6 +11,7 @@ import { QueuePanel } from "./queue-panel.ts";
 import { type KeyspaceRoute, keyspaceLink, type Tab } from "./route.ts";
 import { ShardCharts } from "./shards.ts";
 import { hasOneShard, SingleShard } from "./single-shard.ts";
+import { isUnknown } from "./stale.ts";
 
 const TABS: readonly Tab[] = ["queue", "shards", "keys"];
 
@@ -64,8 +65,8 @@ export class KeyspacePage {
     if (shown !== "keys") this.keys.leave();
     if (shown !== "queue") this.queue.leave();
     if (shown === "shards" && keyspace !== undefined) this.showCharts(keyspace, view, model);
-    if (shown === "keys") this.keys.show(name, route.prefix);
-    if (shown === "queue" && queue !== undefined) this.queue.show(queue);
+    if (shown === "keys") this.keys.show(route);
+    if (shown === "queue" && queue !== undefined) this.queue.show(queue, route, view);
   }
 
   /** Drops the stored data that the page has read. */
@@ -81,7 +82,7 @@ export class KeyspacePage {
     byId("single-shard").hidden = !isSingle;
     this.policy.update(keyspace, view);
     if (isSingle) this.single.update(keyspace, view, model);
-    if (this.charts?.keyspace !== keyspace.name) {
+    if (!this.charts?.fits(keyspace)) {
       this.charts = new ShardCharts(keyspace);
       byId("charts").replaceChildren(this.charts.element);
     }
@@ -89,10 +90,14 @@ export class KeyspacePage {
   }
 }
 
-function summaryOf({ name, kind, count, keys }: KeyspaceSummary, view: View): string {
-  const counted = keys === null ? "keys are being counted" : pluralize(keys, "key");
+function summaryOf(keyspace: KeyspaceSummary, view: View): string {
+  const { name, kind, count, keys, withoutLeader } = keyspace;
+  const missing = isUnknown(keyspace, view) ? "keys and load unknown" : "keys are being counted";
   const load = totalOf(view.sample, name, "load");
-  const parts = [pluralize(count, "shard"), counted];
+  const parts = [pluralize(count, "shard")];
+  if (withoutLeader) parts.push(`${withoutLeader} without a leader`);
+  parts.push(keys === null ? missing : pluralize(keys, "key"));
+  if (keyspace.bytes !== undefined) parts.push(bytes(keyspace.bytes));
   if (load !== null) parts.push(`load ${compact(load)} ${per(view.loadInterval)}`);
   return [kind ? `Type: ${kindName(kind)}` : "", parts.join(", ")].filter(Boolean).join(" · ");
 }

@@ -1,7 +1,7 @@
 /** The overview's list of keyspaces. */
 import type { KeyspaceSummary, View } from "../types.ts";
 import { totalOf } from "./cells.ts";
-import { byId, makeScrollable, setText } from "./dom.ts";
+import { byId, makeScrollable, setClass, setText } from "./dom.ts";
 import { compact, count, kindName, pluralize } from "./format.ts";
 import type { Model } from "./model.ts";
 import { keyspaceLink } from "./route.ts";
@@ -33,7 +33,17 @@ export class Keyspaces {
       fill: (cell, { name, keys }) =>
         fillLink(cell, keys === null ? "–" : count(keys), keyspaceLink(name, "keys")),
     },
-    { title: "Shards", kind: "number", text: (row) => count(row.count) },
+    {
+      title: "Shards",
+      kind: "number",
+      fill: (cell, { count: all, withoutLeader }) => {
+        setText(
+          cell,
+          count(all) + (withoutLeader ? `, ${count(withoutLeader)} without a leader` : ""),
+        );
+        setClass(cell, withoutLeader ? "number problem" : "number");
+      },
+    },
     { title: "Load", kind: "number", text: ({ loads }) => loadText(loads.at(-1) ?? null) },
     { title: "Last minute", kind: "trend", fill: (cell, { loads }) => this.fillTrend(cell, loads) },
   ]);

@@ -13,9 +13,11 @@ import { Keyspaces } from "./keyspaces.ts";
 import { Model } from "./model.ts";
 import { showPage } from "./navigation.ts";
 import { Nodes } from "./nodes.ts";
+import { Problems } from "./problems.ts";
 import { Queues } from "./queues.ts";
 import { parseRoute } from "./route.ts";
 import { Schedules } from "./schedules.ts";
+import { staleView } from "./stale.ts";
 import { type ConnectionState, Stream } from "./stream.ts";
 import { Summary } from "./summary.ts";
 import { themeSwitch } from "./theme.ts";
@@ -26,7 +28,14 @@ const model = new Model();
 const announcer = new Announcer();
 const header = new Header(announcer);
 const content = byId("content");
-const overview = [new Summary(), new Keyspaces(render), new Queues(), new Nodes(), new Events()];
+const overview = [
+  new Problems(),
+  new Summary(),
+  new Keyspaces(render),
+  new Queues(),
+  new Nodes(),
+  new Events(),
+];
 const keyspace = new KeyspacePage(model, new DataClient(), render);
 const schedules = new Schedules();
 const clients = new Clients();
@@ -65,12 +74,17 @@ function onView(view: View): void {
 
 function onCondition(condition: ConnectionState): void {
   header.show(condition);
-  content.classList.toggle("is-stale", condition.name === "lost");
+  content.classList.toggle("is-stale", condition.name !== "live");
+  if (condition.name !== "live" && model.view !== undefined && !model.view.isStale) {
+    model.setView(staleView(model.view));
+    render();
+  }
+  byId("no-node").hidden = condition.name !== "lost" || !content.hidden;
   if (condition.name === "refused") {
     content.hidden = true;
-    form.show();
+    form.show(condition.hadToken);
   }
-  if (condition.name === "live") form.hide();
+  if (condition.name === "live" || condition.name === "lost") form.hide();
 }
 
 function onNavigation(): void {

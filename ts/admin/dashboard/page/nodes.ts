@@ -1,8 +1,7 @@
 /** The nodes panel. */
 import type { NodeSummary, View } from "../types.ts";
 import { byId, createElement, KeyedList, makeScrollable, setText } from "./dom.ts";
-import { compact, count, percent, pluralize, shortName, withHosts } from "./format.ts";
-import { problemsOf, warningsOf } from "./health.ts";
+import { compact, count, percent, pluralize, shortName } from "./format.ts";
 import { fillState } from "./table.ts";
 
 /** The level at which each state of a node is shown. */
@@ -14,17 +13,16 @@ export const NODE_LEVELS: Readonly<Record<NodeSummary["health"], string>> = {
   drained: "warn",
   unreachable: "bad",
   purged: "bad",
+  unknown: "",
 };
-const PROBLEMS_SHOWN = 6;
 
 interface Zone {
   readonly name: string;
   readonly nodes: readonly NodeSummary[];
 }
 
-/** Lists the nodes by zone, and the cluster's problems and warnings. */
+/** Lists the nodes by zone. */
 export class Nodes {
-  private readonly problems = byId("problems");
   private readonly zones = new KeyedList<Zone, ZonePart>(
     byId("zones"),
     ({ name }) => new ZonePart(name),
@@ -43,15 +41,6 @@ export class Nodes {
       [...zones].map(([name, inZone]) => ({ name, nodes: inZone })),
       ({ name }) => name,
       (zone, { nodes: inZone }) => zone.update(inZone, view),
-    );
-    const problems = [...problemsOf(view), ...warningsOf(view)];
-    this.problems.hidden = problems.length === 0;
-    const shown = problems.slice(0, PROBLEMS_SHOWN).map((problem) => withHosts(problem, view));
-    const text = shown.join("\n");
-    if (this.problems.dataset.shown === text) return;
-    this.problems.dataset.shown = text;
-    this.problems.replaceChildren(
-      ...shown.map((problem) => createElement("li", { text: problem })),
     );
   }
 }
@@ -105,8 +94,9 @@ class NodePart {
     this.own.hidden = !isOwn;
     fillState(this.health, health, NODE_LEVELS[health]);
     setText(this.where, address ?? "no peer address");
-    setText(this.groups, `${pluralize(voters, "group")}, leads ${count(leads)}`);
-    this.storage.hidden = !isOwn;
+    const led = view.isStale ? "" : `, leads ${count(leads)}`;
+    setText(this.groups, pluralize(voters, "group") + led);
+    this.storage.hidden = !isOwn || view.isStale === true;
     if (isOwn) setText(this.storage, storageOf(view));
   }
 }

@@ -1,57 +1,40 @@
 /** Pagination by cursors. */
 import { byId } from "./dom.ts";
+import { type KeyspaceRoute, linkOf } from "./route.ts";
 
-/** Previous and Next buttons. A cursor only leads forward, so those of earlier pages are kept. */
+/** Previous and Next buttons. They change the page's address, which holds the cursors. */
 export class Pager {
+  private readonly element: HTMLElement;
   private readonly previous: HTMLButtonElement;
   private readonly next: HTMLButtonElement;
-  private cursors: string[] = [];
+  private route: KeyspaceRoute | undefined;
   private following: string | null = null;
 
-  /** Uses the buttons `NAME-previous` and `NAME-next`. Calls `load` when the page changes. */
-  constructor(name: string, load: () => void) {
+  /** Uses the elements `NAME-pages`, `NAME-previous` and `NAME-next`. */
+  constructor(name: string) {
+    this.element = byId(`${name}-pages`);
     this.previous = byId(`${name}-previous`);
     this.next = byId(`${name}-next`);
-    this.previous.addEventListener("click", () => {
-      this.back();
-      load();
-    });
+    this.previous.addEventListener("click", () => this.go((cursors) => cursors.slice(0, -1)));
     this.next.addEventListener("click", () => {
+      const { following } = this;
       // A second click before the page has arrived has no cursor to follow.
-      if (this.following === null) return;
-      this.cursors.push(this.following);
       this.following = null;
-      this.previous.disabled = false;
-      load();
+      if (following !== null) this.go((cursors) => [...cursors, following]);
     });
   }
 
-  /** Selects the current page; `undefined` on the first. */
-  get cursor(): string | undefined {
-    return this.cursors.at(-1);
-  }
-
-  /** The current page's number, from 1. */
-  get page(): number {
-    return this.cursors.length + 1;
-  }
-
-  /** Records that the current page has arrived, with the cursor of the next one. */
-  loaded(following: string | null): void {
+  /** Records that a route's page has arrived, with the cursor of the next one. */
+  loaded(route: KeyspaceRoute | undefined, following: string | null): void {
+    this.route = route;
     this.following = following;
-    this.previous.disabled = this.cursors.length === 0;
+    this.previous.disabled = !route?.cursors.length;
     this.next.disabled = following === null;
+    this.element.hidden = this.previous.disabled && this.next.disabled;
   }
 
-  /** Goes to the previous page. */
-  back(): void {
-    this.cursors.pop();
-    this.following = null;
-  }
-
-  /** Goes to the first page. */
-  reset(): void {
-    this.cursors = [];
-    this.loaded(null);
+  private go(change: (cursors: readonly string[]) => readonly string[]): void {
+    const { route } = this;
+    if (route !== undefined) location.hash = linkOf(route, { cursors: change(route.cursors) });
   }
 }

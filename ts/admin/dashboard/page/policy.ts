@@ -5,7 +5,10 @@ import { moment, policyText, withHosts } from "./format.ts";
 
 type Decision = NonNullable<KeyspaceSummary["decisions"]>[number];
 
-/** Shows when shards split, why busy ones do not, and the automatic policy's latest changes. */
+/** Leader changes that are listed beside the automatic policy's decisions. */
+const MOVES_SHOWN = 6;
+
+/** Shows when shards split, why busy ones do not, and why shards and leaders have changed. */
 export class Policy {
   private readonly decisions = new KeyedList<Decision, ReturnType<typeof decisionPart>>(
     byId("decisions"),
@@ -13,15 +16,17 @@ export class Policy {
   );
 
   constructor() {
-    makeScrollable(byId("decisions-box"), "Latest changes of the automatic policy");
+    makeScrollable(byId("decisions-box"), "Latest changes of shards and leaders");
   }
 
-  update({ name, policy, decisions = [] }: KeyspaceSummary, view: View): void {
+  update({ name, policy, decisions: decided = [] }: KeyspaceSummary, view: View): void {
+    const moves = view.happenings.filter(({ keyspace }) => keyspace === name).slice(-MOVES_SHOWN);
+    const decisions = [...decided, ...moves].sort((a, b) => a.at - b.at);
     const busy = (view.busyShards ?? []).filter(({ keyspace }) => keyspace === name);
     const reasons = busy.map(({ shard, reason }) => `${shard} stays as it is: ${reason}.`);
     setText(byId("busy-shards"), withHosts(reasons.join(" "), view));
     const rule = policyText(policy, view.loadInterval);
-    setText(byId("policy"), decisions.length === 0 ? rule : `${rule} Latest automatic changes:`);
+    setText(byId("policy"), decisions.length === 0 ? rule : `${rule} Latest changes:`);
     byId("decisions-box").hidden = decisions.length === 0;
     this.decisions.update(
       decisions.toReversed(),

@@ -3,41 +3,48 @@ import { escapeControls } from "../../../base/escape.ts";
 import {
   describeLimits,
   JOB_STATES,
-  type JobState,
+  type JobAction,
   type JobsChanged,
   type JobsView,
-  type QueueView,
 } from "../../queues/types.ts";
-import { DATA_PATHS, type ListedJob, type QueueSummary } from "../types.ts";
+import { DATA_PATHS, type ListedJob, type QueueSummary, type View } from "../types.ts";
 import { type DataClient, problemOf, RequestFailed } from "./data-client.ts";
 import { closeDetail } from "./detail.ts";
 import { byId, makeScrollable, setClass, setText } from "./dom.ts";
 import { count, pluralize, stateName } from "./format.ts";
-import { type JobAction, jobTable } from "./job-table.ts";
+import { JOB_ROWS_MAX, JobRows } from "./job-rows.ts";
+import { jobTable } from "./job-table.ts";
 import { Pager } from "./pager.ts";
 import { oldestOf, rateOf, stateOf } from "./queues.ts";
+import { type KeyspaceRoute, linkOf } from "./route.ts";
 import { fillState } from "./table.ts";
 
 const COUNTED = ["waiting", "delayed", "active", "dead"] as const;
 const RESULTS = { retry: "Requeued", remove: "Removed", cancel: "Cancelled" } as const;
 
+/** A confirmed action runs even if the operator leaves the page. */
+const NEVER = new AbortController().signal;
+
 /**
- * Shows a queue's live counts and one page of its jobs, and runs the operator's actions. A page
- * with jobs is reloaded only on request, so that no row moves under the pointer.
+ * Shows a queue's live counts and one page of its jobs, and runs the operator's actions in turn.
+ * Rows are rearranged only on request, and an action applies only to the job that its row shows.
  */
 export class QueuePanel {
   private readonly client: DataClient;
-  private readonly pager = new Pager("jobs", () => void this.load());
-  private readonly act = (action: JobAction, id: string) => void this.changeJob(action, id);
-  private state: JobState = "dead";
-  private table = jobTable(this.state, this.act);
-  private queue: QueueView | undefined;
-  /** Ends when the operator leaves this queue. */
-  private visit = new AbortController();
-  private listing = new AbortController();
-  /** Whether the list was loaded and has no jobs. */
-  private isEmpty = false;
-  private isChanging = false;
+  private readonly pager = new Pager("jobs");
+  private readonly act = (action: JobAction, job: ListedJob) => void this.changeJob(action, job);
+  private table = jobTable("dead", this.act);
+  private rows = new JobRows();
+  private route: KeyspaceRoute | undefined;
+  private queue: QueueSummary | undefined;
+  private version = "";
+  /** The listing in flight. */
+  private listing: AbortController | undefined;
+  /** Whether the last listing succeeded. */
+  private isLoaded = false;
+  /** Whether the counts suggest that the list has changed since then. */
+  private isOutdated = false;
+  private actions: Promise<void> = Promise.resolve();
 
   constructor(client: DataClient) {
     this.client = client;
@@ -47,21 +54,43 @@ export class QueuePanel {
       void this.load();
     });
     byId("job-state").addEventListener("change", ({ target }) => {
-      const state = JOB_STATES.find((one) => one === (target as HTMLInputElement).value);
-      this.select(state ?? "dead");
+      const state = JOB_STATES.find((one) => one === (target as HTMLInputElement).value) ?? "dead";
+      if (this.route !== undefined) location.hash = linkOf(this.route, { state, cursors: [] });
     });
     byId("jobs-refresh").addEventListener("click", () => void this.load());
-    byId("queue-pause").addEventListener("click", () => void this.togglePause());
+    byId("queue-pause").addEventListener("click", ({ detail: clicks }) => {
+      // The button may have become its opposite between the clicks of a double click.
+      if (clicks <= 1) void this.togglePause();
+    });
     byId("retry-dead").addEventListener("click", () => void this.changeDead("retry"));
     byId("remove-dead").addEventListener("click", () => void this.changeDead("remove"));
     byId("queue-drain").addEventListener("click", () => void this.drain());
   }
 
-  /** Updates the counts, and loads the jobs if the queue was not shown before. */
-  show(queue: QueueSummary): void {
-    const before = this.queue;
-    if (before?.keyspace !== queue.keyspace) this.leave();
-    this.queue = queue;
+  /** Updates the counts, and loads the jobs if the route's page was not shown before. */
+  show(queue: QueueSummary, route: KeyspaceRoute, { version }: View): void {
+    if (this.queue?.keyspace !== queue.keyspace) this.leave();
+    const [before, shown] = [this.queue, this.route];
+    [this.queue, this.route, this.version] = [queue, route, version];
+    this.showCounts(queue);
+    if (shown === undefined || linkOf(shown) !== linkOf(route)) this.select(route);
+    else if (queue !== before && queue.status !== null) this.follow(queue, before, route);
+  }
+
+  /** Keeps the failed jobs up to date, and fills an empty list. Other lists change too quickly. */
+  private follow(queue: QueueSummary, before: QueueSummary | undefined, { state }: KeyspaceRoute) {
+    const hasChanged = state !== "completed" && queue.status?.[state] !== before?.status?.[state];
+    const isEmpty = this.rows.all.length === 0;
+    if (state === "dead") this.isOutdated ||= hasChanged || Boolean(queue.perSecond?.failed);
+    else this.isOutdated ||= hasChanged && isEmpty;
+    const isDue = this.isOutdated || this.rows.isSettling;
+    // Without a leader the listing has failed too.
+    const hasReturned = before?.status === null;
+    if (this.listing === undefined && ((isDue && this.isLoaded) || hasReturned))
+      void this.load(this.rows);
+  }
+
+  private showCounts(queue: QueueSummary): void {
     const { status } = queue;
     fillState(byId("queue-state"), ...stateOf(queue));
     for (const state of COUNTED) {
@@ -78,76 +107,79 @@ export class QueuePanel {
     setText(byId("queue-limits"), limits === undefined ? "" : `Limit: ${limits}`);
     setText(byId("queue-pause"), status?.paused ? "Resume" : "Pause");
     byId("queue-pause").hidden = status === null;
-    if (before?.keyspace !== queue.keyspace) this.select("dead");
-    else if (this.isEmpty && this.state !== "completed") {
-      const counted = status?.[this.state] ?? 0;
-      if (counted > 0 && counted !== before.status?.[this.state]) void this.load();
-    }
   }
 
   /** Discards pending results and clears the table. */
   leave(): void {
     if (this.queue === undefined) return;
-    this.queue = undefined;
-    this.visit.abort();
-    this.visit = new AbortController();
+    [this.queue, this.route] = [undefined, undefined];
+    this.listing?.abort();
     this.client.dismiss();
     this.report("", false);
-    this.render(undefined, "");
+    this.clear("");
     closeDetail();
   }
 
-  private select(state: JobState): void {
-    this.state = state;
+  private select({ state }: KeyspaceRoute): void {
     for (const input of byId("job-state").querySelectorAll("input")) {
       input.checked = input.value === state;
     }
     this.table = jobTable(state, this.act);
     byId("jobs").replaceChildren(this.table.element);
-    this.pager.reset();
-    this.render(undefined, "");
+    this.clear("");
     void this.load();
   }
 
-  private async load(): Promise<void> {
-    if (this.queue === undefined) return;
-    this.listing.abort();
-    this.listing = new AbortController();
-    const signal = AbortSignal.any([this.listing.signal, this.visit.signal]);
-    this.isEmpty = false;
-    setText(byId("jobs-status"), "Loading…");
+  /** Lists the route's page into `rows`, by default afresh. */
+  private async load(rows = new JobRows()): Promise<void> {
+    const { route } = this;
+    if (route === undefined) return;
+    this.listing?.abort();
+    const listing = new AbortController();
+    [this.listing, this.isOutdated] = [listing, false];
+    if (rows !== this.rows) setText(byId("jobs-status"), "Loading…");
     try {
-      const body = { keyspace: this.queue.keyspace, state: this.state, cursor: this.pager.cursor };
+      const { keyspace, state, cursors } = route;
+      const [body, readAt] = [{ keyspace, state, cursor: cursors.at(-1) }, performance.now()];
+      const { signal } = listing;
       const page = await this.client.post<JobsView<ListedJob>>(DATA_PATHS.jobs, body, signal);
-      if (page.jobs.length === 0 && page.cursor === null && this.pager.page > 1) {
-        this.pager.back();
-        return await this.load();
+      rows.update(page.jobs, readAt);
+      if (rows.all.length === 0 && page.cursor === null && cursors.length > 0) {
+        return location.replace(linkOf(route, { cursors: cursors.slice(0, -1) }));
       }
-      this.pager.loaded(page.cursor);
-      this.render(page, "");
+      [this.rows, this.isLoaded] = [rows, true];
+      this.pager.loaded(route, page.cursor);
+      setText(byId("jobs-problem"), "");
+      this.render();
     } catch (error) {
-      if (signal.aborted) return;
-      this.pager.loaded(null);
-      this.render(undefined, problemOf(error));
+      if (!listing.signal.aborted) this.clear(problemOf(error));
+    } finally {
+      if (this.listing === listing) this.listing = undefined;
     }
   }
 
-  private render(page: JobsView<ListedJob> | undefined, problem: string): void {
-    const jobs = page?.jobs ?? [];
-    this.isEmpty = page !== undefined && jobs.length === 0;
+  private clear(problem: string): void {
+    [this.rows, this.isLoaded] = [new JobRows(), false];
+    this.pager.loaded(this.route, null);
     setText(byId("jobs-problem"), problem);
-    byId("jobs").hidden = jobs.length === 0;
-    byId("dead-actions").hidden = jobs.length === 0 || this.state !== "dead";
-    const isPending = this.state === "waiting" || this.state === "delayed";
-    byId("pending-actions").hidden = jobs.length === 0 || !isPending;
-    byId("jobs-pages").hidden = this.pager.page === 1 && (page?.cursor ?? null) === null;
-    this.table.update(jobs, ({ id }) => id);
-    const kind = `${stateName(this.state)} job`;
-    const listed = `Page ${count(this.pager.page)}: ${pluralize(jobs.length, kind)}.`;
-    const hint =
-      this.state === "completed" ? " Only jobs with the option keepResult are kept." : "";
-    const status = (this.isEmpty ? `No ${kind}s.` : listed) + hint;
-    setText(byId("jobs-status"), page === undefined ? "" : status);
+    this.render();
+  }
+
+  private render(): void {
+    const { all, current } = this.rows;
+    const { state = "dead", cursors = [] } = this.route ?? {};
+    byId("jobs").hidden = all.length === 0;
+    byId("dead-actions").hidden = all.length === 0 || state !== "dead";
+    const isPending = state === "waiting" || state === "delayed";
+    byId("pending-actions").hidden = all.length === 0 || !isPending;
+    this.table.update(all, ({ job }) => job.id);
+    const kind = `${stateName(state)} job`;
+    const listed = `Page ${count(cursors.length + 1)}: ${pluralize(current, kind)}.`;
+    const hint = state === "completed" ? " Only jobs with the option keepResult are kept." : "";
+    const spent = current < all.length ? " Refresh hides the jobs that are struck out." : "";
+    const full = all.length === JOB_ROWS_MAX ? " Refresh lists further ones." : "";
+    const status = (all.length === 0 ? `No ${kind}s.` : listed) + spent + full + hint;
+    setText(byId("jobs-status"), this.isLoaded ? status : "");
   }
 
   private async togglePause(): Promise<void> {
@@ -156,15 +188,22 @@ export class QueuePanel {
     await this.change(DATA_PATHS[action], {}, () => done);
   }
 
-  private async changeJob(action: JobAction, id: string): Promise<void> {
-    const job = escapeControls(`job ${id} of ${this.queue?.keyspace}`);
-    if (action === "remove" && !confirm(`Remove ${job} permanently?`)) return;
+  private async changeJob(action: JobAction, job: ListedJob): Promise<void> {
+    const { id, state, addedAt } = job;
+    const named = escapeControls(`job ${id} of ${this.queue?.keyspace}`);
+    if (action === "remove" && !confirm(`Remove ${named} permanently?`)) return;
     // The prompt's own Cancel button would read as the answer to "Cancel job?".
-    if (action === "cancel" && !confirm(`Stop ${job}? It will count as failed.`)) return;
-    await this.change<JobsChanged>(DATA_PATHS[action], { id }, ({ changed }) => {
+    if (action === "cancel" && !confirm(`Stop ${named}? It will count as failed.`)) return;
+    const { rows } = this;
+    rows.begin(job);
+    this.render();
+    // `raft-kv dashboard` may be connected to a node of 0.4.0, which takes only the id.
+    const body = this.version === "0.4.0" ? { id } : { id, state, addedAt };
+    await this.change<JobsChanged>(DATA_PATHS[action], body, ({ changed }) => {
       if (changed > 0) return `${RESULTS[action]} job ${id}.`;
-      return `Nothing was changed: job ${id} is gone or in another state.`;
+      return `Nothing was changed: job ${id} is gone, or no longer ${stateName(state)}.`;
     });
+    rows.finish(id, performance.now());
   }
 
   private async changeDead(action: "retry" | "remove"): Promise<void> {
@@ -178,31 +217,29 @@ export class QueuePanel {
     if (confirm(`Remove ${jobs} permanently?`)) await this.changeAll(DATA_PATHS.drain, "Removed");
   }
 
-  private changeAll(path: string, done: string): Promise<void> {
-    return this.change<JobsChanged>(
-      path,
-      {},
-      ({ changed }) => `${done} ${pluralize(changed, "job")}.`,
-    );
+  private async changeAll(path: string, done: string): Promise<void> {
+    const describe = ({ changed }: JobsChanged) => `${done} ${pluralize(changed, "job")}.`;
+    await this.change(path, {}, describe);
+    await this.load();
   }
 
-  private async change<T>(path: string, body: object, describe: (result: T) => string) {
-    if (this.queue === undefined || this.isChanging) return;
-    const { signal } = this.visit;
-    this.isChanging = true;
-    this.report("Working…", false);
-    try {
-      const all = { keyspace: this.queue.keyspace, ...body };
-      this.report(describe(await this.client.post<T>(path, all, signal)), false);
-    } catch (error) {
-      if (signal.aborted) return;
-      const isUnknown = error instanceof RequestFailed && error.mayHaveRun;
-      const problem = problemOf(error) || "Nothing was changed: enter a token below.";
-      this.report(isUnknown ? `${problem} The change may have been applied.` : problem, true);
-    } finally {
-      this.isChanging = false;
-    }
-    await this.load();
+  /** Runs an action after the earlier ones. Never rejects. */
+  private change<T>(path: string, body: object, describe: (result: T) => string): Promise<void> {
+    const keyspace = this.queue?.keyspace;
+    const report = (text: string, isProblem: boolean) => {
+      if (this.queue?.keyspace === keyspace) this.report(text, isProblem);
+    };
+    report("Working…", false);
+    this.actions = this.actions.then(async () => {
+      try {
+        report(describe(await this.client.post<T>(path, { keyspace, ...body }, NEVER)), false);
+      } catch (error) {
+        const isUnknown = error instanceof RequestFailed && error.mayHaveRun;
+        const problem = problemOf(error) || "Nothing was changed: enter a token below.";
+        report(isUnknown ? `${problem} The change may have been applied.` : problem, true);
+      }
+    });
+    return this.actions;
   }
 
   private report(text: string, isProblem: boolean): void {

@@ -46,6 +46,7 @@ export class Queues {
 
 /** The text and level of a queue's state. */
 export function stateOf({ status, error }: QueueView): [text: string, level: string] {
+  if (status === null && error === null) return ["unknown", ""];
   if (status === null) return [`unavailable (${error})`, "bad"];
   return status.paused ? ["paused", "warn"] : ["running", "good"];
 }

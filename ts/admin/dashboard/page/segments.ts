@@ -41,6 +41,6 @@ function segmentOf(shard: ShardSummary, metric: Metric): Segment {
 }
 
 function figures(keys: number | null, load: number | null): string {
-  if (keys === null || load === null) return "not counted yet";
+  if (keys === null || load === null) return "keys and load unknown";
   return `${pluralize(keys, "key")}, load ${compact(load)}`;
 }

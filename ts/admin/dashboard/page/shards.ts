@@ -30,7 +30,7 @@ import { segmentsOf } from "./segments.ts";
 import { hasOneShard } from "./single-shard.ts";
 import { type Slice, slicesOf } from "./slices.ts";
 import { spanOf } from "./span.ts";
-import { fillState, Table } from "./table.ts";
+import { type Column, fillState, Table } from "./table.ts";
 
 const DIAMOND = "M6 1 11 6 6 11 1 6Z";
 /** A sample lasts until the next one, so the newest needs a row of this duration. */
@@ -38,9 +38,14 @@ const SAMPLE_MS = 1_000;
 /** The shard table starts expanded up to this size. */
 const OPEN_SHARDS_MAX = 16;
 
+interface ShardRow extends ShardSummary {
+  readonly state: readonly [text: string, level: string];
+}
+
 /** Shows a keyspace's range bar and heat map, each with an equivalent table. */
 export class ShardCharts {
-  readonly keyspace: string;
+  private readonly keyspace: string;
+  private readonly hasSizeLimit: boolean;
   readonly element: HTMLElement;
   private readonly pictures: HTMLElement;
   private readonly rangeBar = new RangeBar();
@@ -58,10 +63,12 @@ export class ShardCharts {
   private readonly past: HTMLDetailsElement;
   private shownSpan = 0;
 
-  constructor({ name, count: shards }: KeyspaceSummary) {
+  constructor(keyspace: KeyspaceSummary) {
+    const { name, count: shards } = keyspace;
     this.keyspace = name;
+    this.hasSizeLimit = hasSizeLimit(keyspace);
     this.heatMap = new HeatMap((text) => setText(this.hoverText, text));
-    this.shards = shardTable(name);
+    this.shards = shardTable(name, this.hasSizeLimit);
     this.slices = sliceTable(name);
     this.ramp.append(...Array.from({ length: 6 }, (_, at) => swatch(at)));
     const table = collapsible("Shards as a table", this.shards.element);
@@ -77,6 +84,11 @@ export class ShardCharts {
     this.element = createElement("div", { class: "charts" }, [this.pictures, table, this.past]);
   }
 
+  /** Whether these charts can be updated for a keyspace. */
+  fits(keyspace: KeyspaceSummary): boolean {
+    return keyspace.name === this.keyspace && hasSizeLimit(keyspace) === this.hasSizeLimit;
+  }
+
   update(keyspace: KeyspaceSummary, view: View, model: Model): void {
     const { name, count: all } = keyspace;
     const marks = view.marks.filter((mark) => mark.keyspace === name);
@@ -85,6 +97,7 @@ export class ShardCharts {
     if (!isSingle) this.draw(keyspace, view, model, marks);
     const shards = keyspace.shards.map((shard) => ({
       ...shard,
+      state: stateOf(shard, view),
       leader: shard.leader && withHosts(shortName(shard.leader), view),
     }));
     this.shards.update(shards, (shard) => shard.name);
@@ -151,6 +164,21 @@ export class ShardCharts {
   }
 }
 
+/** Only then does the size that the module reports matter. */
+function hasSizeLimit({ policy }: KeyspaceSummary): boolean {
+  return policy !== "automatic" && Boolean(policy.maxSizePerShard);
+}
+
+function stateOf({ leader, doing }: ShardSummary, { isStale }: View): ShardRow["state"] {
+  if (isStale) return ["unknown", ""];
+  if (leader === null) return [doing === null ? "no leader" : `no leader, ${doing}`, "bad"];
+  return doing === null ? ["serving", "good"] : [doing, "warn"];
+}
+
+function figure(value: number | null, text: (value: number) => string): string {
+  return value === null ? "–" : text(value);
+}
+
 function swatch(at: number): HTMLElement {
   const element = createElement("i");
   element.style.backgroundColor = `var(--heat-${at})`;
@@ -179,8 +207,8 @@ function sliceTable(keyspace: string): Table<Slice> {
   return new Table<Slice>(`Load of ${keyspace} over the last minutes, newest first`, [
     { title: "Time", text: ({ from, to }) => `${clock(from)} – ${clock(to)}` },
     { title: "Shards", kind: "number", text: ({ shards }) => count(shards) },
-    { title: "Keys", kind: "number", text: ({ keys }) => count(keys) },
-    { title: "Load", kind: "number", text: ({ load }) => compact(load) },
+    { title: "Keys", kind: "number", text: ({ keys }) => figure(keys, count) },
+    { title: "Load", kind: "number", text: ({ load }) => figure(load, compact) },
     { title: "Splits", kind: "number", text: ({ splits }) => count(splits) },
     { title: "Merges", kind: "number", text: ({ merges }) => count(merges) },
     { title: "Hottest range", text: ({ hottest }) => hottest },
@@ -188,21 +216,21 @@ function sliceTable(keyspace: string): Table<Slice> {
 }
 
 /** The table of a keyspace's shards: a superset of the range bar's information. */
-function shardTable(keyspace: string): Table<ShardSummary> {
-  const figure = (value: number | null, text: (value: number) => string) =>
-    value === null ? "–" : text(value);
-  return new Table<ShardSummary>(`Shards of ${keyspace}`, [
+function shardTable(keyspace: string, showsReportedSize: boolean): Table<ShardRow> {
+  const reportedSize: Column<ShardRow> = {
+    title: "Module's size",
+    kind: "number",
+    text: ({ size }) => figure(size, compact),
+  };
+  return new Table<ShardRow>(`Shards of ${keyspace}`, [
     { title: "Shard", kind: "mono", text: ({ name }) => name },
     { title: "Range", kind: "number", text: ({ start, end }) => share(start, end) },
     { title: "Keys", kind: "number", text: ({ keys }) => figure(keys, count) },
-    { title: "Size", kind: "number", text: ({ size }) => figure(size, compact) },
+    { title: "Size", kind: "number", text: (shard) => figure(shard.bytes ?? null, bytes) },
+    ...(showsReportedSize ? [reportedSize] : []),
     { title: "Load", kind: "number", text: ({ load }) => figure(load, compact) },
     { title: "Filled", kind: "gauge", fill: fillMeter },
-    {
-      title: "State",
-      fill: (cell, { doing }) =>
-        fillState(cell, doing ?? "serving", doing === null ? "good" : "warn"),
-    },
+    { title: "State", fill: (cell, { state }) => fillState(cell, ...state) },
     {
       title: "Leader",
       kind: "mono",
@@ -221,8 +249,11 @@ function fillMeter(cell: HTMLElement, { filled, stored }: ShardSummary): void {
   const [meter, text] = cell.querySelectorAll<HTMLElement>(".bar-cell > span");
   const bar = meter?.querySelector("i");
   if (meter === undefined || text === undefined || bar == null) return;
-  setClass(meter, filled > 1 ? "meter over" : "meter");
-  bar.style.width = `${Math.min(1, filled) * 100}%`;
-  setText(text, stored ? `${bytes(stored.bytes)} of ${bytes(stored.bytesMax)}` : percent(filled));
+  setClass(meter, (filled ?? 0) > 1 ? "meter over" : "meter");
+  bar.style.width = `${Math.min(1, filled ?? 0) * 100}%`;
+  setText(
+    text,
+    stored ? `${bytes(stored.bytes)} of ${bytes(stored.bytesMax)}` : figure(filled, percent),
+  );
   setAttribute(cell, "title", "usage relative to the split threshold");
 }

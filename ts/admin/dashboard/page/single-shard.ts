@@ -1,10 +1,11 @@
 /** The view of a keyspace with one shard, whose hash range would be one block of colour. */
 import type { KeyspaceSummary, NodeSummary, View } from "../types.ts";
-import { forwardFill, totalOf } from "./cells.ts";
+import { totalOf } from "./cells.ts";
 import { byId, makeScrollable } from "./dom.ts";
 import { age, compact, per, shortName } from "./format.ts";
 import type { Metric, Model } from "./model.ts";
 import { NODE_LEVELS } from "./nodes.ts";
+import { isUnknown } from "./stale.ts";
 import { fillState, Table } from "./table.ts";
 import { Tile } from "./tile.ts";
 
@@ -35,27 +36,28 @@ export class SingleShard {
     makeScrollable(byId("replicas"), "List of replicas");
   }
 
-  update({ name, shards: [shard] }: KeyspaceSummary, view: View, { samples }: Model): void {
-    const seriesOf = (metric: Metric) =>
-      forwardFill(samples.map((one) => totalOf(one, name, metric)));
+  update(keyspace: KeyspaceSummary, view: View, { samples }: Model): void {
+    const { name, shards } = keyspace;
+    const seriesOf = (metric: Metric) => samples.map((one) => totalOf(one, name, metric));
     const known = (series: readonly (number | null)[]) => series.filter((one) => one !== null);
     const text = (value: number | null = null) => (value === null ? "–" : compact(value));
     const period = `in the last ${age(Math.max(1000, view.at - (samples[0]?.at ?? view.at)))}`;
     const [load, keys] = [seriesOf("load"), seriesOf("keys")];
+    const isDown = isUnknown(keyspace, view);
     const peak = Math.max(0, ...known(load));
     this.load.update({
-      value: text(load.at(-1)),
+      value: text(isDown ? null : load.at(-1)),
       detail: `${per(view.loadInterval)}, at most ${compact(peak)} ${period}`,
       series: load,
     });
-    const growth = (keys.at(-1) ?? 0) - (known(keys)[0] ?? 0);
+    const growth = (known(keys).at(-1) ?? 0) - (known(keys)[0] ?? 0);
     const change = `${compact(Math.abs(growth))} ${growth < 0 ? "fewer" : "more"}`;
     this.keys.update({
-      value: text(keys.at(-1)),
+      value: text(isDown ? null : keys.at(-1)),
       detail: `${growth === 0 ? "no change" : change} ${period}`,
       series: keys,
     });
-    const replicas = replicasOf(shard?.name, view);
+    const replicas = replicasOf(shards[0]?.name, view);
     byId("replicas").hidden = replicas.length === 0;
     this.replicas.update(replicas, (replica) => replica.name);
   }
@@ -66,10 +68,12 @@ function replicasOf(shard: string | undefined, { groups, nodes }: View): Replica
   const group = groups.find(({ name }) => name === shard);
   if (group === undefined) return [];
   const roleOf = (node: string) => {
+    if (group.state === "unknown") return group.members.includes(node) ? "unknown" : undefined;
     if (node === group.leader) return "leader";
     if (group.joining.includes(node)) return "joining";
     if (group.leaving.includes(node)) return "leaving";
-    return group.members.includes(node) ? "follower" : undefined;
+    if (!group.members.includes(node)) return undefined;
+    return group.leader === null ? "voter" : "follower";
   };
   return nodes.flatMap((node) => {
     const role = roleOf(node.name);

@@ -1,6 +1,6 @@
 /** Aggregates a keyspace's history into rows: the heat map's accessible alternative. */
 import type { BoundaryChange, Sample } from "../types.ts";
-import { cellsOf, forwardFill, keysOf, numbersOf } from "./cells.ts";
+import { cellsOf, forwardFill, keysOf, numbersOf, totalOf } from "./cells.ts";
 import { share } from "./format.ts";
 
 /** The statistics of one time interval. */
@@ -10,9 +10,9 @@ export interface Slice {
   readonly to: number;
   /** The last known shard and key counts in the interval. */
   readonly shards: number;
-  readonly keys: number;
-  /** Mean load of the whole keyspace. */
-  readonly load: number;
+  readonly keys: number | null;
+  /** Mean load of the whole keyspace, while it was known. */
+  readonly load: number | null;
   /** The range that was under the greatest load, and its part of the hash range. */
   readonly hottest: string;
   readonly splits: number;
@@ -50,14 +50,14 @@ function sliceOf(
 ): Slice {
   const cells = samples.map((sample) => cellsOf(sample, keyspace));
   const last = cells.at(-1) ?? [];
-  const total = cells.flat().reduce((sum, { load }) => sum + (load ?? 0), 0);
+  const loads = samples.flatMap((sample) => totalOf(sample, keyspace, "load") ?? []);
   const hot = cells.flat().reduce((a, b) => ((b.load ?? 0) > (a.load ?? 0) ? b : a), NOTHING);
   return {
     from: samples[0]?.at ?? 0,
     to: samples.at(-1)?.at ?? 0,
     shards: last.length,
-    keys: forwardFill(samples.map(keysOfKeyspace(keyspace))).at(-1) ?? 0,
-    load: total / Math.max(1, samples.length),
+    keys: forwardFill(samples.map(keysOfKeyspace(keyspace))).at(-1) ?? null,
+    load: loads.length === 0 ? null : loads.reduce((a, b) => a + b) / loads.length,
     hottest: hot.load === 0 ? "none" : `from ${hot.start}, ${share(hot.start, hot.end)}`,
     splits: marks.filter(({ kind }) => kind === "split").length,
     merges: marks.filter(({ kind }) => kind === "merge").length,

@@ -2,15 +2,19 @@
 import { Backoff } from "../../../base/flow/backoff.ts";
 import type { HistoryMessage, View } from "../types.ts";
 import { SseParser } from "./sse-parser.ts";
+import { authorizationOf } from "./token.ts";
+
+/** Says why the connection was lost, given the name of its server. */
+type Reason = (server: string) => string;
 
 /** The connection's state. */
 export type ConnectionState =
   | { readonly name: "connecting" }
   | { readonly name: "live" }
   /** Reconnects automatically. */
-  | { readonly name: "lost"; readonly reason: string }
+  | { readonly name: "lost"; readonly reason: Reason }
   /** The token is missing or wrong. */
-  | { readonly name: "refused" };
+  | { readonly name: "refused"; readonly hadToken: boolean };
 
 /** Stream callbacks. */
 export interface Listener {
@@ -21,7 +25,7 @@ export interface Listener {
 
 const RECONNECT_BACKOFF = new Backoff(500, 5_000);
 /** Messages arrive every second, so a connection idle for this long is considered dead. */
-const IDLE_TIMEOUT_MS = 8_000;
+const IDLE_TIMEOUT_MS = 5_000;
 
 /**
  * Reads the event stream, and reconnects with exponential backoff after a failure or idle timeout.
@@ -51,7 +55,7 @@ export class Stream {
       const reason = await this.connect(generation);
       if (generation !== this.generation) return;
       if (reason === undefined) {
-        this.listener.onCondition({ name: "refused" });
+        this.listener.onCondition({ name: "refused", hadToken: this.token !== undefined });
         return;
       }
       this.listener.onCondition({ name: "lost", reason });
@@ -61,11 +65,11 @@ export class Stream {
   }
 
   /** Reads until disconnected. Returns the reason, or `undefined` if the token was rejected. */
-  private async connect(generation: number): Promise<string | undefined> {
+  private async connect(generation: number): Promise<Reason | undefined> {
     const silence = new AbortController();
     let timer = setTimeout(() => silence.abort(), IDLE_TIMEOUT_MS);
     try {
-      const headers = this.token === undefined ? {} : { authorization: `Bearer ${this.token}` };
+      const headers = authorizationOf(this.token);
       const { signal } = silence;
       const response = await fetch("dashboard/stream", { headers, signal, cache: "no-store" });
       if (response.status === 401) return undefined;
@@ -74,19 +78,18 @@ export class Stream {
       const messages = new SseParser();
       for (;;) {
         const { done, value } = await reader.read();
-        if (done) return "the node ended the stream";
+        if (done) return (server) => `${server} ended the stream`;
         if (generation !== this.generation) {
           silence.abort();
-          return "";
+          return () => "";
         }
         clearTimeout(timer);
         timer = setTimeout(() => silence.abort(), IDLE_TIMEOUT_MS);
         for (const message of messages.add(value)) this.dispatch(message.event, message.data);
       }
     } catch {
-      return silence.signal.aborted
-        ? "the node stopped sending updates"
-        : "the node is not responding";
+      const what = silence.signal.aborted ? "stopped sending updates" : "is not responding";
+      return (server) => `${server} ${what}`;
     } finally {
       clearTimeout(timer);
     }
@@ -101,8 +104,8 @@ export class Stream {
   }
 }
 
-async function reasonOf(response: Response): Promise<string> {
+async function reasonOf(response: Response): Promise<Reason> {
   const answer: unknown = await response.json().catch(() => null);
   const { error } = Object(answer) as { error?: { message?: string } };
-  return error?.message ?? `the server answered ${response.status}`;
+  return (server) => `${server} is unavailable (${error?.message ?? `HTTP ${response.status}`})`;
 }

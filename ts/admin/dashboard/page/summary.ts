@@ -5,6 +5,7 @@ import { forwardFill, keysOf } from "./cells.ts";
 import { byId, createElement, makeScrollable, setText } from "./dom.ts";
 import { age, clock, compact, count, duration, percent, pluralize } from "./format.ts";
 import type { Model } from "./model.ts";
+import { isUnknown } from "./stale.ts";
 import { type Column, Table } from "./table.ts";
 import { Tile, type TileContent } from "./tile.ts";
 
@@ -29,12 +30,15 @@ const FIGURES: readonly Figure[] = [
   latencyFigure("Query latency", ({ query }) => query),
   {
     title: "Keys",
-    content({ keyspaces }, samples) {
+    content(view, samples) {
+      const { keyspaces } = view;
       // Use the last known count, because a shard has none right after a split or merge.
-      const series = forwardFill(samples.map(keysOf));
+      const isDown = keyspaces.some((keyspace) => isUnknown(keyspace, view));
+      const series = isDown ? samples.map(keysOf) : forwardFill(samples.map(keysOf));
+      const keys = series.at(-1) ?? null;
       const shards = keyspaces.reduce((sum, keyspace) => sum + keyspace.count, 0);
       return {
-        value: compact(series.at(-1) ?? 0),
+        value: keys === null ? "–" : compact(keys),
         detail: `in ${pluralize(shards, "shard")}`,
         series,
       };

@@ -12,13 +12,25 @@ const tokens = new Map<TokenKind, string>();
 export function takeTokenFromUrl(): boolean {
   // A page's address may follow, as in `#token=TOKEN#/groups`.
   const [, parameters, route] = location.hash.split("#");
-  const given = new URLSearchParams(parameters).get("token");
+  // In a query a plus sign means a space, which no token has.
+  const given = new URLSearchParams(parameters?.replaceAll("+", "%2B")).get("token");
   if (location.hash.startsWith("#/") || given === null || given === "") return false;
   const fragment = route === undefined ? "" : `#${route}`;
   history.replaceState(null, "", location.pathname + location.search + fragment);
-  storeToken("page", given);
+  storeToken("page", cleanToken(given));
   storeToken("data", "");
   return true;
+}
+
+/** Removes what copying adds around a token: spaces, invisible characters and a pair of quotes. */
+export function cleanToken(text: string): string {
+  const trimmed = text.replace(/\p{Cf}/gu, "").trim();
+  return /^["'`“”„‘’«»].+["'`“”‘’«»]$/s.test(trimmed) ? trimmed.slice(1, -1).trim() : trimmed;
+}
+
+/** The header for a token. `fetch` would throw on characters that no valid token has anyway. */
+export function authorizationOf(token: string | undefined): Record<string, string> {
+  return token === undefined ? {} : { authorization: `Bearer ${token.replace(/[^!-~]/g, "?")}` };
 }
 
 /** Returns `undefined` if no such token was given. */
@@ -44,22 +56,21 @@ export function storeToken(kind: TokenKind, token: string): void {
 export class TokenForm {
   private readonly form = byId<HTMLFormElement>("token");
   private readonly input = byId<HTMLInputElement>("token-text");
-  private asked = false;
 
   constructor(given: (token: string) => void) {
     this.form.addEventListener("submit", (event) => {
       event.preventDefault();
-      const token = this.input.value.trim();
+      const token = cleanToken(this.input.value);
       storeToken("page", token);
-      this.asked = true;
       given(token);
     });
   }
 
   /** Shows the form, with an error if the previous token was rejected. */
-  show(): void {
+  show(wasRefused: boolean): void {
     this.form.hidden = false;
-    setText(byId("token-problem"), this.asked ? "That is not the token of this server." : "");
+    const refusal = "This token was refused: it is not the token of this server.";
+    setText(byId("token-problem"), wasRefused ? refusal : "");
     this.input.select();
     this.input.focus();
   }
