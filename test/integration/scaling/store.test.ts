@@ -1,4 +1,5 @@
 /** The work per call of the store, keyspaces, transactions and watches. */
+import { expect } from "vitest";
 import {
   type Key,
   openStore,
@@ -73,6 +74,35 @@ scales("transactions", {
       store.transaction(async (tx) => tx.set(key, (await tx.get<number>(key))! + 1), {
         timeout: 120_000,
       }),
+  },
+});
+
+/** Sells one unit of the key's stock. */
+const buy = (store: Store, key: string, id: string) =>
+  store.atomic().increment(["stock", key], -1, { min: 0 }).set(["order", id], VALUE);
+
+scales("refusals", {
+  open,
+  fill: (store, key) => store.set(key, 0),
+  operations: {
+    "atomic when sold out": (store, { key, id }) => buy(store, key, id).commit(),
+    "atomic while selling out": {
+      prepare: (store, { key }) => store.increment(["stock", key], 0.5),
+      run: (store, { key, id }) => buy(store, key, id).commit(),
+    },
+    "atomic with an idempotency key while selling out": {
+      prepare: (store, { key }) => store.increment(["stock", key], 0.5),
+      run: (store, { key, id }) => buy(store, key, id).commit({ id }),
+    },
+    "atomic with a failed check": {
+      prepare: (store, { key }) => store.delete(["owner", key]),
+      run: (store, { key, id }) =>
+        store.atomic().set(id, 1).check(["owner", key], undefined).set(["owner", key], id).commit(),
+    },
+    "atomic with a command that throws": (store, { key, id }) =>
+      expect(store.atomic().set(id, 1).increment(key, 1n).commit()).rejects.toThrow("cannot add"),
+    "command that throws": (store, { key }) =>
+      expect(store.increment(key, 1n)).rejects.toThrow("cannot add"),
   },
 });
 

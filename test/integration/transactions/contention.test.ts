@@ -176,8 +176,123 @@ it("a failing operation leaves no trace in its batch, and the others still share
     expect((await space.query(key, null))?.sort((a, b) => a - b)).toEqual([...added, ...existing]);
     expect(await bank.query(key, "balance")).toBe(added.length);
   }
-  // Each of the 12 failures is confirmed by an attempt of its own.
-  expect(sent("decide")).toBeLessThan(40);
+  expect(sent("decide")).toBeLessThan(20);
+});
+
+it.each([
+  { where: "on one shard", stock: "vault", orders: "vault", hasId: false },
+  { where: "on the home shard", stock: "vault", orders: "bank", hasId: false },
+  { where: "on a participant", stock: "bank", orders: "vault", hasId: false },
+  { where: "with ids", stock: "bank", orders: "bank", hasId: true },
+])("a sell-out $where shares attempts, and serves the first buyers", async (shop) => {
+  const { node, kv } = await startBank(1);
+  await kv.command(shop.stock, "stock", { add: 150 });
+  const sent = record(node);
+  const buy = (at: number) =>
+    kv
+      .atomic()
+      .command(shop.orders, `order ${at}`, { add: 1 })
+      .command(shop.stock, "stock", { add: -1 })
+      .commit({ ...PATIENT, ...(shop.hasId && { id: `order ${at}` }) })
+      .then(
+        ([, left]) => left,
+        ({ code, step, outcome, cause }) => `${code} ${step} ${outcome} ${cause}`,
+      );
+  const refused = "COMMAND_FAILED 1 not applied RangeError: insufficient funds";
+  const expected = times(300, (at) => (at < 150 ? 149 - at : refused));
+  expect(await Promise.all(times(300, buy))).toEqual(expected);
+  expect(await Promise.all(times(100, (at) => buy(300 + at)))).toEqual(times(100, () => refused));
+  const orders = await Promise.all(
+    times(400, (at) => kv.query(shop.orders, `order ${at}`, "balance")),
+  );
+  expect(orders).toEqual(times(400, (at) => (at < 150 ? 1 : undefined)));
+  expect(sent("decide")).toBeLessThan(30);
+  expect(sent("prepare")).toBeLessThan(100);
+});
+
+it.each([
+  { where: "one shard", name: "vault", leaders: "0.5.0" },
+  { where: "four shards", name: "bank", leaders: "0.5.0" },
+  { where: "four shards", name: "bank", leaders: "0.4.0" },
+])(
+  "overdrafts on $where with leaders of $leaders are refused as if each transfer ran alone",
+  async ({ name, leaders }) => {
+    const { node, kv } = await startBank(1);
+    // A leader of 0.4.0 ignores the field, and may be elected before the coordinator knows of it.
+    if (leaders === "0.4.0")
+      intercept(node, (request, send) => send({ ...request, members: undefined } as never));
+    const balances = KEYS.map(() => 5);
+    for (const key of KEYS) await kv.command(name, key, { add: 5 });
+    const transfers = times(leaders === "0.4.0" ? 40 : 300, (at) => {
+      const [from, amount] = [(at * at + 3 * at + (at >> 3)) % 10, 1 + ((at * 5) % 7)];
+      const to = (from + 1 + (at % 9)) % 10;
+      const isCovered = balances[from]! >= amount;
+      balances[to]! += isCovered ? amount : 0;
+      balances[from]! -= isCovered ? amount : 0;
+      const expected = isCovered && [balances[to], balances[from]];
+      const transfer = kv
+        .atomic()
+        .command(name, KEYS[to]!, { add: amount })
+        .command(name, KEYS[from]!, { add: -amount });
+      const outcome = transfer
+        .commit(PATIENT)
+        .catch(({ code }) => code !== "COMMAND_FAILED" && code);
+      return { expected, outcome };
+    });
+    const expected = transfers.map((it) => it.expected);
+    expect(expected.filter((it) => it === false).length).toBeGreaterThan(5);
+    expect(await Promise.all(transfers.map(({ outcome }) => outcome))).toEqual(expected);
+    expect(await Promise.all(KEYS.map((key) => kv.query(name, key, "balance")))).toEqual(balances);
+  },
+);
+
+it("members that sell the same stock sell each unit once, and share attempts", async () => {
+  const { cluster, bank, vault } = await startBank(3);
+  await vault.command("stock", { add: 200 });
+  const sent = cluster.nodes.map(record);
+  const buy = (at: number) =>
+    cluster.nodes[at % 3]!.kv.atomic()
+      .command("bank", `order ${at}`, { add: 1 })
+      .command("vault", "stock", { add: -1 })
+      .commit(PATIENT);
+  const outcomes = await Promise.allSettled(times(450, buy));
+  const left = outcomes.flatMap((it) => (it.status === "fulfilled" ? [it.value[1] as number] : []));
+  expect(left.sort((a, b) => a - b)).toEqual(times(200, (at) => at));
+  expect(await collect(bank.keys())).toHaveLength(200);
+  for (const count of sent) expect(count("decide")).toBeLessThan(30);
+});
+
+it("a refusal after a change to a large Map leaves no trace", async () => {
+  const { kv } = await startBank(1);
+  const seats: ValuePerKey<Map<number, string>, string, number[], number, null, number> = {
+    command: (map = new Map(), _size, _key, taken) => {
+      for (const seat of taken) {
+        if (map.has(seat)) throw new Error("taken");
+        map.set(seat, "x".repeat(100));
+      }
+      return [map.size, 1, map, 1];
+    },
+    query: (map) => [map.size, 1],
+  };
+  const halls = await kv.openKeyspace("halls", seats, null, { maxShards: 1 });
+  await halls.command(
+    "hall",
+    times(1_000, (at) => at),
+  );
+  const book = (at: number) =>
+    kv
+      .atomic()
+      .command(halls, "hall", [2_000 + at])
+      .command(halls, "hall", [3_000 + at, at % 2 === 0 ? 4_000 + at : 0])
+      .commit(PATIENT)
+      .then(
+        ([, size]) => size,
+        () => "taken",
+      );
+  const expected = times(20, (at) => (at % 2 === 0 ? 1_003 + 1.5 * at : "taken"));
+  expect(await Promise.all(times(20, book))).toEqual(expected);
+  await expect(kv.atomic().command(halls, "hall", [5_000, 0]).commit()).rejects.toThrow("taken");
+  expect(await halls.query("hall", null)).toBe(1_030);
 });
 
 it("a transaction that is aborted while its batch prepares is not applied", async () => {

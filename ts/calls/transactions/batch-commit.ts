@@ -1,15 +1,21 @@
 /** Commits several transactions of one node in a single attempt. */
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
+import type { MemberPlan } from "../../shard/protocol/transaction-messages.ts";
+import { BatchRefusals, type Part, type Refused } from "./batch-refusals.ts";
 import type { Ticket } from "./call-order.ts";
 import { type Batched, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
-import { type Commit, Plan, type PlannedKey } from "./plan.ts";
+import { type Commit, Plan, type PlannedKey, refusalError } from "./plan.ts";
 import type { Reservation } from "./reservation.ts";
 import type { TimeLimit } from "./time-limit.ts";
 
 /** Batches that a transaction loses through no fault of its own before it goes alone. */
 const LOST_BATCHES_MAX = 3;
+/** A batch with refusals needs a second attempt, and a third if an idempotency key is taken too. */
+const ATTEMPTS_MAX = 3;
+/** Refusals that depend on each other across shards take a dry run each to find. */
+const DRY_RUNS_MAX = 8;
 
 /**
  * Why a transaction makes another attempt. `regrouped`: its own part met no obstacle, but its batch
@@ -26,6 +32,13 @@ export interface Committer {
   ): Promise<AttemptFailure | null>;
   reserve(keys: readonly PlannedKey[], limit: TimeLimit): Promise<Reservation | AttemptFailure>;
   canWaitInOrder(keys: readonly PlannedKey[]): boolean;
+  rehearse(
+    commit: Commit,
+    limit: TimeLimit,
+    reservation: Reservation,
+  ): Promise<AttemptFailure | null>;
+  /** Whether all leaders can refuse single transactions of a batch. */
+  readonly canRefuseMembers: boolean;
 }
 
 /**
@@ -148,31 +161,39 @@ export class BatchMember implements Batched {
   get batchMax(): number {
     return this.history.batchMax;
   }
+
+  get hasReads(): boolean {
+    return this.keys.some(({ read }) => read !== undefined);
+  }
 }
 
-/** A member's key, and where its operations start among those of the merged key. */
-interface Part {
-  readonly member: BatchMember;
-  readonly key: PlannedKey;
-  from: number;
-}
+type Suspects = ReadonlyMap<BatchMember, PlannedKey>;
 
 /**
  * Concatenates transactions key by key. Every key sees them in the same order, so committing the
- * whole is equivalent to committing one after the other. To the shards it is one transaction.
+ * whole is equivalent to committing one after the other. It commits as one transaction, without the
+ * members that are refused.
  */
 export class BatchCommit implements Commit {
   readonly members: BatchMember[] = [];
   private readonly plan = new Plan();
-  private readonly parts = new Map<PlannedKey, Part[]>();
+  private readonly parts = new Map<PlannedKey, Part<BatchMember>[]>();
   private readonly tickets = new Set<Ticket>();
+  private readonly refusals: BatchRefusals<BatchMember>;
+  private listsMembers: boolean;
+
+  /** `suspects` are given for the rounds that follow a refusal. */
+  constructor(suspects?: Suspects) {
+    this.refusals = new BatchRefusals(this.members, this.parts, suspects ?? new Map());
+    this.listsMembers = suspects !== undefined;
+  }
 
   get keys(): readonly PlannedKey[] {
     return this.plan.keys;
   }
 
   get isShared(): boolean {
-    return this.members.length > 1;
+    return this.members.length > 1 || this.refusals.suspects.size > 0;
   }
 
   /** The merged state of a key. */
@@ -193,13 +214,14 @@ export class BatchCommit implements Commit {
       return;
     }
     this.members.push(member);
-    for (const key of member.keys) {
+    const suspected = this.refusals.suspects.get(member);
+    for (const key of suspected === undefined ? member.keys : [suspected]) {
       const merged = this.find(key) ?? this.plan.add(key.blank());
       const parts = this.parts.get(merged) ?? [];
       this.parts.set(merged, parts);
       parts.push({ member, key, from: 0 });
       merged.read = key.read ?? merged.read;
-      append(merged, parts.at(-1) as Part);
+      append(merged, parts.at(-1) as Part<BatchMember>);
     }
   }
 
@@ -217,9 +239,15 @@ export class BatchCommit implements Commit {
     return this.members.some(({ isWithdrawn }) => isWithdrawn) ? merge(this.members) : this;
   }
 
+  membersOf(requests: readonly (readonly PlannedKey[])[]): MemberPlan[][] | undefined {
+    return this.isShared && this.listsMembers ? this.refusals.membersOf(requests) : undefined;
+  }
+
   recordIds(): void {
     this.distribute();
-    for (const { commit } of this.members) commit.recordIds?.();
+    const refused = this.refusals.find();
+    for (const member of this.members)
+      if (!refused.has(member) && !this.refusals.suspects.has(member)) member.commit.recordIds?.();
     for (const [merged, parts] of this.parts) {
       if (!merged.isId) continue;
       merged.operations = [];
@@ -234,19 +262,88 @@ export class BatchCommit implements Commit {
     return true;
   }
 
-  /** Makes one attempt and settles all members. */
-  async run(committer: Committer, limit: TimeLimit, reservation?: Reservation): Promise<void> {
+  /** Makes an attempt, repeats it if the shards disagree about refusals, and settles all members. */
+  async run(
+    committer: Committer,
+    limit: TimeLimit,
+    reservation?: Reservation,
+    attempts = 1,
+  ): Promise<void> {
     if (this.members.length === 0) return;
+    this.listsMembers ||= committer.canRefuseMembers;
+    let next: Reservation | AttemptFailure;
     try {
-      this.settle(await committer.attempt(this, limit, reservation));
+      const failure = await committer.attempt(this, limit, reservation);
+      if (failure !== "outdated" || attempts === ATTEMPTS_MAX || !this.isMisjudged())
+        return this.settle(failure);
+      for (const member of this.members) member.mayCommit = false;
+      const unanimous = this.refusals.findUnanimous();
+      if (unanimous !== undefined) return this.refuse(unanimous);
+      next = await committer.reserve(Plan.of(this.members.flatMap(({ keys }) => keys)).keys, limit);
     } catch (error) {
-      this.fail(error);
+      return this.fail(error);
+    }
+    if (typeof next === "string") return this.settle(next);
+    const rehearsed = await this.rehearse(committer, limit, next);
+    await rehearsed?.run(committer, limit, next, attempts + 1);
+    next.release();
+  }
+
+  /** Whether the round failed only on refusals that another round can take into account. */
+  private isMisjudged(): boolean {
+    for (const [{ hasReads }, { part, merged, at }] of this.refusals.find())
+      if (hasReads) merged.blame(part.from + at);
+    const isBlamed = this.keys.some(({ isOutdated, failures }) => isOutdated || failures);
+    return !isBlamed && this.refusals.firstSurprise() >= 0;
+  }
+
+  /**
+   * Repeats dry runs on reserved keys until the shards agree about the refusals. Each corrects at
+   * least the first surprise. Returns the batch to commit, or `undefined` if all members are settled.
+   */
+  private async rehearse(
+    committer: Committer,
+    limit: TimeLimit,
+    reservation: Reservation,
+  ): Promise<BatchCommit | undefined> {
+    let batch = merge(this.members, this.refusals.nextSuspects());
+    for (let runs = 1; batch.isShared; runs++) {
+      try {
+        const failure = await committer.rehearse(batch, limit, reservation);
+        if (failure !== null) return void batch.settle(failure);
+      } catch (error) {
+        return void batch.fail(error);
+      }
+      const { members, refusals } = batch;
+      if (!batch.isMisjudged()) return merge(members, refusals.suspects);
+      if (runs === DRY_RUNS_MAX) return batch.cutAt(Math.max(1, refusals.firstSurprise()));
+      batch = merge(members, refusals.nextSuspects());
+    }
+    return batch;
+  }
+
+  /** Returns a batch of the first members, and leaves the others to smaller batches. */
+  private cutAt(end: number): BatchCommit {
+    for (const member of this.members.slice(end)) {
+      member.history.batchMax = Math.max(DRY_RUNS_MAX, end);
+      member.settle("regrouped");
+    }
+    return merge(this.members.slice(0, end), this.refusals.nextSuspects());
+  }
+
+  private refuse(refused: ReadonlyMap<BatchMember, Refused<BatchMember>>): void {
+    for (const [member, { part, at, answer }] of refused) {
+      part.key.thrownBy = at;
+      member.fail(refusalError(answer, part.key));
     }
   }
 
   /** Reports an attempt's outcome to the members. */
   settle(failure: AttemptFailure | null): void {
-    if (failure === null) this.distribute();
+    if (failure === null) {
+      this.distribute();
+      this.refuse(this.refusals.find());
+    }
     if (failure === null || !this.isShared)
       for (const member of this.members) member.settle(failure);
     else if (failure === "moved" || failure === "unavailable") this.divide(failure);
@@ -304,7 +401,7 @@ export class BatchCommit implements Commit {
   }
 }
 
-function append({ operations }: PlannedKey, part: Part): void {
+function append({ operations }: PlannedKey, part: Part<BatchMember>): void {
   part.from = operations.length;
   for (const operation of part.key.operations) operations.push(operation);
 }
@@ -378,8 +475,8 @@ export class CommitBatches {
   }
 }
 
-function merge(members: readonly BatchMember[]): BatchCommit {
-  const batch = new BatchCommit();
+function merge(members: readonly BatchMember[], suspects?: Suspects): BatchCommit {
+  const batch = new BatchCommit(suspects);
   for (const member of members) if (!member.isWithdrawn) batch.add(member);
   return batch;
 }

@@ -2,33 +2,29 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
-import type { Refusal } from "../../replica/machine/machine.ts";
-import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import type { PackedAnswer } from "../../replica/machine/result.ts";
 import type {
   DecideRequest,
   Home,
   KeyedRequest,
+  MemberPlan,
   Operation,
   Participant,
   PrepareRequest,
   TransactionReply,
 } from "../../shard/protocol/transaction-messages.ts";
-import {
-  type CallTarget,
-  CONVERTING_GROUP,
-  callError,
-  commandError,
-  queryError,
-  withOutcome,
-} from "../call.ts";
+import { type CallTarget, CONVERTING_GROUP, callError, withOutcome } from "../call.ts";
 import type { CommandSender } from "../write/commands.ts";
 import { CommitBatches, type Committer, type RetryCause } from "./batch-commit.ts";
 import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
-import { bytesOf, type Commit, inLockOrder, type PlannedKey } from "./plan.ts";
+import { bytesOf, type Commit, inLockOrder, type PlannedKey, refusalError } from "./plan.ts";
 import { Reservation } from "./reservation.ts";
 import { ReservedBatches } from "./reserved-batches.ts";
 import type { TransactionRouter } from "./router.ts";
 import type { TimeLimit } from "./time-limit.ts";
+
+/** The feature level from which a leader can refuse single transactions of a batch. */
+export const MEMBER_REFUSALS_LEVEL = 4;
 
 /** The coordinator's dependencies on its node. */
 export interface CoordinatorContext {
@@ -37,6 +33,8 @@ export interface CoordinatorContext {
   readonly router: TransactionRouter;
   /** The known reason why a keyspace cannot be served. */
   absence(keyspace: number): RaftKVError | undefined;
+  /** False while the cluster has members of 0.4.0, which fail a batch as a whole. */
+  canRefuseMembers(): boolean;
   /** Reports that this node's routes may be stale. */
   missed(): void;
   /** @throws `CLOSED` once the node is being closed */
@@ -49,7 +47,11 @@ interface ShardKeys {
   readonly keys: PlannedKey[];
 }
 
-type Done = Extract<TransactionReply, { type: "done" }>;
+/**
+ * Follows the operations of a request with `members`. It cannot be decoded, so a leader of 0.4.0,
+ * which would ignore that field and run all operations, rejects the request.
+ */
+const GUARD: Operation = [true, new Uint8Array(0)];
 
 /** Runs attempts. Its death leaves only intents to recover, and reservations that expire. */
 export class Coordinator implements Committer {
@@ -69,6 +71,10 @@ export class Coordinator implements Committer {
 
   get metrics(): TransactionMetrics {
     return this.router.metrics;
+  }
+
+  get canRefuseMembers(): boolean {
+    return this.context.canRefuseMembers();
   }
 
   /** Waits for this node's earlier commands on the keys, to keep the call order. */
@@ -167,6 +173,30 @@ export class Coordinator implements Committer {
     return (await limit.wait(Promise.all(checks))).find((failure) => failure !== null) ?? null;
   }
 
+  /** Runs a batch on all its shards without any effect, and hands the results to its keys. */
+  async rehearse(
+    commit: Commit,
+    limit: TimeLimit,
+    reservation: Reservation,
+  ): Promise<AttemptFailure | null> {
+    const shards = this.shardsOf(inLockOrder(commit.keys), limit);
+    if (shards === null) return "unavailable";
+    const members = commit.membersOf?.(shards.map(({ keys }) => keys));
+    const sent = shards.map(({ group, keys }, at) => {
+      const options = { isShared: true, ...reservation.fieldFor(group) };
+      const message = { type: "dryRun", ...contentOf(keys, members?.[at]), ...options } as const;
+      return this.router.send(group, message, bytesOf(keys));
+    });
+    const replies = await limit.wait(Promise.all(sent));
+    reservation.extend();
+    for (const [at, reply] of replies.entries()) {
+      const { keys } = shards[at] as ShardKeys;
+      if (reply.type !== "done") return this.failureOf(reply, keys);
+      distribute(reply, keys);
+    }
+    return null;
+  }
+
   /**
    * Makes one attempt, which uses up `reservation`. Returns `null` if it has committed, or else why it had
    * no effect.
@@ -242,7 +272,8 @@ export class Coordinator implements Committer {
   ): Promise<AttemptFailure | null> {
     const isOrdered = shards.length <= 1 || attempt.reservation?.isHeld === false;
     for (const wave of isOrdered ? shards.map((shard) => [shard]) : [shards]) {
-      const votes = wave.map((shard) => this.prepare(attempt, shard, isOrdered));
+      const members = attempt.commit.membersOf?.(wave.map(({ keys }) => keys));
+      const votes = wave.map((shard, at) => this.prepare(attempt, shard, members?.[at], isOrdered));
       const replies = await limit.wait(Promise.all(votes));
       const failures = replies.flatMap((reply, at) =>
         reply.type === "done" ? [] : [this.failureOf(reply, (wave[at] as ShardKeys).keys)],
@@ -255,11 +286,12 @@ export class Coordinator implements Committer {
   private async prepare(
     attempt: Attempt,
     { group, keys }: ShardKeys,
+    members: readonly MemberPlan[] | undefined,
     waits: boolean,
   ): Promise<TransactionReply> {
     const { request, home } = attempt;
     const { route, hash } = keys[0] as PlannedKey;
-    const message = { type: "prepare", request, home, keys: plansOf(keys), waits } as const;
+    const message = { type: "prepare", request, home, ...contentOf(keys, members), waits } as const;
     const vote = this.router.send(group, attempt.withOptions(group, message), bytesOf(keys));
     attempt.votes.push({ route, hash, vote });
     const reply = await vote;
@@ -278,13 +310,12 @@ export class Coordinator implements Committer {
   ): Promise<AttemptFailure | null> {
     const { request, home, participants } = attempt;
     const acknowledged = this.client.local.acknowledged();
-    const plans = plansOf(keys);
     const message: DecideRequest = {
       type: "decide",
       request,
       acknowledged,
       home,
-      keys: plans,
+      ...contentOf(keys, attempt.commit.membersOf?.([keys])?.[0]),
       participants,
     };
     const target = targetOf(keys);
@@ -347,13 +378,10 @@ export class Coordinator implements Committer {
   private classify(reply: TransactionReply, keys: readonly PlannedKey[]): AttemptFailure {
     switch (reply.type) {
       case "failed": {
-        const refusal = unpackAnswer(reply.answer) as Refusal;
-        const toError = refusal.code === "QUERY_FAILED" ? queryError : commandError;
-        const error = toError(refusal, targetOf(keys));
         const [at = -1, operation] = reply.culprit ?? [];
         const key = keys[at];
         if (key !== undefined) key.thrownBy = operation;
-        throw error;
+        throw refusalError(reply.answer, keys[0] as PlannedKey);
       }
       case "rejected":
         throw new RaftKVError(reply.code, reply.message, {
@@ -363,6 +391,7 @@ export class Coordinator implements Committer {
       case "retry":
         if (reply.reason === "moved") this.context.missed();
         for (const [at, operation] of reply.culprits ?? []) keys[at]?.blame(operation);
+        distribute(reply, keys);
         return reply.reason;
       case "badStamp":
         this.client.stamps.adopt(reply.current);
@@ -384,7 +413,7 @@ class Attempt {
   readonly request: number;
   readonly home: Home;
   readonly reservation: Reservation | undefined;
-  private readonly isShared: boolean;
+  readonly commit: Commit;
   /** The prepares that were sent. */
   readonly votes: { route: number; hash: number; vote: Promise<TransactionReply> }[] = [];
   readonly participants: Participant[] = [];
@@ -400,12 +429,13 @@ class Attempt {
     this.home = [homeKey.route, homeKey.hash, client.stamps.now()];
     this.request = client.reserve();
     this.reservation = reservation;
-    this.isShared = commit.isShared === true;
+    this.commit = commit;
   }
 
   /** Completes a prepare or decision for a group. */
   withOptions(group: number, message: PrepareRequest | DecideRequest): KeyedRequest {
-    const { reservation, isShared, request } = this;
+    const { reservation, request } = this;
+    const isShared = this.commit.isShared === true;
     if (reservation === undefined && !isShared) return message;
     return { ...message, isShared, ...reservation?.fieldFor(group, request) };
   }
@@ -415,12 +445,29 @@ function plansOf(keys: readonly PlannedKey[]): ReturnType<PlannedKey["toPlan"]>[
   return keys.map((key) => key.toPlan());
 }
 
+/** The fields of a request that say what to run. */
+function contentOf(
+  keys: readonly PlannedKey[],
+  members: readonly MemberPlan[] | undefined,
+): Pick<KeyedRequest, "keys" | "members"> {
+  if (members === undefined) return { keys: plansOf(keys) };
+  const last = keys.at(-1) as PlannedKey;
+  return {
+    keys: [...plansOf(keys.slice(0, -1)), last.toPlan([...last.operations, GUARD])],
+    members,
+  };
+}
+
 function targetOf([key]: readonly PlannedKey[]): CallTarget {
   return key === undefined ? {} : { keyspace: key.keyspace.name };
 }
 
 /** Hands a shard's results to its keys. */
-function distribute({ results = [] }: Done, keys: readonly PlannedKey[]): void {
+function distribute(
+  { results }: { readonly results?: readonly PackedAnswer[] },
+  keys: readonly PlannedKey[],
+): void {
+  if (results === undefined) return;
   let at = 0;
   for (const key of keys) {
     key.results = results.slice(at, at + key.operations.length);

@@ -10,8 +10,15 @@ import { Writer } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
-import type { PackedAnswer } from "../../replica/machine/result.ts";
-import type { DraftReply, KeyPlan, Operation } from "../../shard/protocol/transaction-messages.ts";
+import type { Refusal } from "../../replica/machine/machine.ts";
+import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import type {
+  DraftReply,
+  KeyPlan,
+  MemberPlan,
+  Operation,
+} from "../../shard/protocol/transaction-messages.ts";
+import { commandError, queryError } from "../call.ts";
 
 /** Approximate message bytes of an operation besides its argument. */
 const OPERATION_OVERHEAD_BYTES = 8;
@@ -36,6 +43,8 @@ export interface Commit {
   readonly keys: readonly PlannedKey[];
   /** Whether it combines several transactions. */
   readonly isShared?: boolean;
+  /** Lists its transactions for requests that are sent together, each given by its keys. */
+  membersOf?(requests: readonly (readonly PlannedKey[])[]): MemberPlan[][] | undefined;
   /** Gives the idempotency keys their operations, once all other results are known. */
   recordIds?(): void;
   /** Asked just before the decision is sent. */
@@ -189,6 +198,13 @@ export function inLockOrder(keys: readonly PlannedKey[]): PlannedKey[] {
   return [...keys].sort(
     (a, b) => a.keyspace.rank - b.keyspace.rank || a.route - b.route || a.hash - b.hash,
   );
+}
+
+/** The error of a transaction whose operation on a key was refused. */
+export function refusalError(answer: PackedAnswer, { keyspace }: PlannedKey): RaftKVError {
+  const refusal = unpackAnswer(answer) as Refusal;
+  const toError = refusal.code === "QUERY_FAILED" ? queryError : commandError;
+  return toError(refusal, { keyspace: keyspace.name });
 }
 
 function tooLarge(problem: string): RaftKVError {

@@ -13,6 +13,7 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
   const it = Object(given) as Readonly<Record<string, unknown>>;
   const isMember = !isClientNode(caller.node);
   if (!isBelow(it.turn ?? 0, NUMBER_END)) return false;
+  if (it.members !== undefined && !isList(it.members, isMemberPlan)) return false;
   switch (it.type) {
     case "reserve":
       return it.turn !== undefined && areKeys(it.keys);
@@ -69,6 +70,11 @@ function isParticipant(value: unknown): boolean {
 function isList(value: unknown, isItem: (item: unknown) => boolean): value is unknown[] {
   if (!Array.isArray(value) || value.length > TRANSACTION_KEYS_MAX + 1) return false;
   return [...value].every(isItem);
+}
+
+function isMemberPlan(value: unknown): boolean {
+  const isRange = (range: unknown) => isTuple(range, [WORD_END, WORD_END, WORD_END]);
+  return Array.isArray(value) && isList(value[1], isRange);
 }
 
 function areKeys(value: unknown): boolean {

@@ -53,6 +53,11 @@ export function packAnswer(
   return [2, result.code, result.message, result.group, text];
 }
 
+/** Whether `unpackAnswer` would give a `Refusal`. */
+export function isRefusal(packed: PackedAnswer): boolean {
+  return packed[0] === 2;
+}
+
 /** The inverse of `packAnswer`. */
 export function unpackAnswer(packed: PackedAnswer): Result {
   const result = unpackResult(packed as PackedResult);

@@ -23,7 +23,16 @@ export type Operation = readonly [isCommand: boolean, argument: Uint8Array];
  */
 export type KeyPlan = readonly [key: Key, operations: readonly Operation[], draft?: Uint8Array];
 
-/** Optional fields of a request with keys. A leader that ignores them only costs attempts. */
+/** Some operations of a request's key: the key's index, and theirs from `from` to before `end`. */
+export type OperationRange = readonly [key: number, from: number, end: number];
+
+/**
+ * One transaction in a shared request. `mustPass` is the outcome that other shards rely on, or
+ * `null` if the leader is free to accept or refuse it.
+ */
+export type MemberPlan = readonly [mustPass: boolean | null, ranges: readonly OperationRange[]];
+
+/** Optional fields of a request with keys. */
 interface KeyedOptions {
   /**
    * The caller's reservation. The request uses its keys, and fails instead of waiting for another
@@ -32,6 +41,11 @@ interface KeyedOptions {
   readonly turn?: number;
   /** The request combines transactions, so it fails with a retry that names the `culprits`. */
   readonly isShared?: boolean;
+  /**
+   * The transactions of a shared request, which the leader runs one after the other. A refused one
+   * changes nothing and has its refusal among the results. Other operations do not run.
+   */
+  readonly members?: readonly MemberPlan[];
 }
 
 /** Queues for keys, and holds them for the caller's further requests. Repeating it is harmless. */
@@ -136,7 +150,13 @@ export type TransactionReply =
       /** To `recover`: the intents that commit. Absent if the attempt has aborted. */
       readonly participants?: readonly Participant[];
     }
-  | { readonly type: "retry"; readonly reason: RetryReason; readonly culprits?: readonly Culprit[] }
+  | {
+      readonly type: "retry";
+      readonly reason: RetryReason;
+      readonly culprits?: readonly Culprit[];
+      /** Set if one of the `members` had another outcome than it must. Only refusals are filled in. */
+      readonly results?: readonly PackedAnswer[];
+    }
   /** To `reserve`: it keeps its place in the queues if it is repeated at once. */
   | { readonly type: "queued" }
   /** An operation failed. A dry run also reports the key as it was read. */

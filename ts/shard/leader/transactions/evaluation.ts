@@ -9,7 +9,7 @@ import {
   Refusal,
   type Result,
 } from "../../../replica/machine/machine.ts";
-import { type PackedAnswer, packAnswer } from "../../../replica/machine/result.ts";
+import { isRefusal, type PackedAnswer, packAnswer } from "../../../replica/machine/result.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { describeThrown } from "../../module/describe.ts";
@@ -20,18 +20,22 @@ import {
   type DraftReply,
   type KeyedRequest,
   type KeyPlan,
+  type Operation,
+  type OperationRange,
   retryFor,
   type TransactionReply,
 } from "../../protocol/transaction-messages.ts";
 import type { QueryExpiry } from "../expiry/expiry.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
-import { type CommandEnvironment, type Draft, StagedKey } from "./staged-key.ts";
+import { type CommandEnvironment, type Draft, type Savepoint, StagedKey } from "./staged-key.ts";
 
 /** The length of the signature on a client's draft. */
 const SIGNATURE_BYTES = 32;
 /** The longest that a shared request blocks the event loop. Smaller batches then follow. */
 const SHARED_MS_MAX = 250;
 const TOO_SLOW = retryFor("overloaded");
+/** Takes the place of the result of an operation that did not run. */
+const NO_RESULT = packAnswer(undefined);
 
 /** The dependencies of `Evaluator`. */
 export interface EvaluatorContext {
@@ -55,6 +59,30 @@ export class Evaluation {
   sharedUntil = 0;
   /** The reply to a dry run. */
   readonly drafts: DraftReply[] = [];
+  /** In a request with `members`, the index of each key's first result. */
+  readonly firstResults: number[] = [];
+  readonly environment: CommandEnvironment;
+  readonly isClient: boolean;
+  private refusals: Map<string, PackedAnswer> | undefined;
+
+  constructor(environment: CommandEnvironment, isClient: boolean) {
+    this.environment = environment;
+    this.isClient = isClient;
+  }
+
+  /** Packs and counts a result. Equal refusals share one object, which is encoded once. */
+  pack(result: Result): PackedAnswer {
+    const answer = packAnswer(result);
+    this.bytes += estimateResultBytes(result);
+    if (!isRefusal(answer)) return answer;
+    const text = JSON.stringify(answer);
+    this.refusals ??= new Map();
+    const known = this.refusals.get(text);
+    if (known !== undefined) return known;
+    this.refusals.set(text, answer);
+    this.bytes += text.length;
+    return answer;
+  }
 }
 
 /** Runs a request's commands and queries, and converts staged keys to and from drafts. */
@@ -78,25 +106,35 @@ export class Evaluator {
   evaluate(request: KeyedRequest, keys: readonly CachedKey[], isClient: boolean): Evaluation {
     const { shard, queues, runner, time } = this.context;
     const { isObserved } = this;
-    const isFinal = request.type !== "dryRun";
+    const isDryRun = request.type === "dryRun";
+    const isFinal = !isDryRun || request.members !== undefined;
     const environment = { runner, time, expiry: shard.expiry, isObserved, isFinal };
-    const evaluation = new Evaluation();
+    const evaluation = new Evaluation(environment, isClient);
     if (isFinal && request.isShared === true) {
       evaluation.culprits = [];
       evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
     }
-    for (const [at, plan] of request.keys.entries()) {
-      const key = new StagedKey(queues.values.refresh(keys[at] as CachedKey));
-      evaluation.keys.push(key);
-      try {
-        evaluation.failure = this.evaluateKey(key, plan, environment, evaluation, isClient);
-      } catch (thrown) {
-        const message = `the transaction cannot be read: ${describeThrown(thrown)}`;
-        evaluation.failure = { type: "rejected", code: "INVALID_ARGUMENT", message };
-      }
+    const stage = (cached: CachedKey) => {
+      evaluation.keys.push(new StagedKey(queues.values.refresh(cached)));
+      return evaluation.keys.length - 1;
+    };
+    const unload = (key: StagedKey) => {
+      key.keepUnchangedChunks();
       key.value = undefined;
       queues.unloadIfHeavy(key.cached);
-      if (evaluation.failure !== null) break;
+    };
+    if (request.members !== undefined && request.isShared === true) {
+      keys.forEach(stage);
+      evaluation.failure = orUnreadable(() => this.evaluateMembers(request, evaluation));
+      evaluation.keys.forEach(unload);
+    } else {
+      for (const cached of keys) {
+        const at = stage(cached);
+        const plan = request.keys[at] as KeyPlan;
+        evaluation.failure = orUnreadable(() => this.evaluateKey(at, plan, evaluation));
+        unload(evaluation.keys[at] as StagedKey);
+        if (evaluation.failure !== null) break;
+      }
     }
     const { culprits, failure } = evaluation;
     if (failure === null && culprits?.length)
@@ -104,40 +142,29 @@ export class Evaluator {
     return evaluation;
   }
 
-  private evaluateKey(
-    key: StagedKey,
-    [, operations, encodedDraft]: KeyPlan,
-    environment: CommandEnvironment,
-    evaluation: Evaluation,
-    isClient: boolean,
-  ): TransactionReply | null {
-    const { culprits, keys } = evaluation;
-    if (encodedDraft !== undefined) {
-      const draft = this.readDraft(key, encodedDraft, isClient);
-      if (draft === null) {
-        culprits?.push([keys.length - 1]);
-        return culprits === null ? retryFor("outdated") : null;
-      }
-      key.resume(draft);
+  /** Shared requests come here while the cluster has members of 0.4.0, and from its clients. */
+  private evaluateKey(at: number, plan: KeyPlan, evaluation: Evaluation): TransactionReply | null {
+    const { culprits, environment, isClient } = evaluation;
+    const [, operations, encodedDraft] = plan;
+    const key = evaluation.keys[at] as StagedKey;
+    if (!this.resume(key, plan, isClient)) {
+      culprits?.push([at]);
+      return culprits === null ? retryFor("outdated") : null;
     }
-    for (const [at, [isCommand, argument]] of operations.entries()) {
+    for (const [index, operation] of operations.entries()) {
       if (culprits !== null && performance.now() > evaluation.sharedUntil) return TOO_SLOW;
-      const result = isCommand ? key.command(argument, environment) : this.query(key, argument);
-      if (result instanceof Refusal && culprits !== null) {
-        culprits.push([keys.length - 1, at]);
-        key.rollBack(() => this.context.queues.values.refresh(key.cached).value);
+      const savepoint = culprits && key.savepoint();
+      const result = this.run(key, operation, environment);
+      if (result instanceof Refusal && savepoint !== null) {
+        culprits?.push([at, index]);
+        this.rollBack(key, savepoint);
         continue;
       }
       if (result instanceof Refusal) {
         // A caller that handles the failure has still read the key.
         const isFirstRead = !environment.isFinal && encodedDraft === undefined;
         const drafts = isFirstRead ? [this.readOf(key, isClient)] : [];
-        return {
-          type: "failed",
-          answer: packAnswer(result),
-          drafts,
-          culprit: [keys.length - 1, at],
-        };
+        return { type: "failed", answer: packAnswer(result), drafts, culprit: [at, index] };
       }
       evaluation.results.push(packAnswer(result));
       evaluation.bytes += estimateResultBytes(result);
@@ -149,6 +176,84 @@ export class Evaluator {
       evaluation.drafts.push(this.draftOf(key, isClient));
     else this.renewTtl(key);
     return environment.isFinal && key.isWrite ? this.hookBacklogFailure() : null;
+  }
+
+  /** Runs the transactions of a batch one after the other, and undoes those that are refused. */
+  private evaluateMembers(request: KeyedRequest, evaluation: Evaluation): TransactionReply | null {
+    const { keys, results, isClient } = evaluation;
+    const culprits = evaluation.culprits as Culprit[];
+    const used = new Set<StagedKey>();
+    for (const [at, plan] of request.keys.entries()) {
+      const key = keys[at] as StagedKey;
+      if (!this.resume(key, plan, isClient)) culprits.push([at]);
+      if (plan[2] !== undefined) used.add(key);
+      evaluation.firstResults.push(results.length);
+      for (const _ of plan[1]) results.push(NO_RESULT);
+    }
+    if (culprits.length > 0) return null;
+    const refused: Culprit[] = [];
+    let [isAsExpected, isExact] = [true, true];
+    for (const [mustPass, ranges] of request.members ?? []) {
+      const savepoints = new Map<StagedKey, Savepoint>();
+      const outcome = this.runMember(request.keys, ranges, savepoints, evaluation);
+      if (outcome !== null && "type" in outcome) return outcome;
+      isAsExpected &&= mustPass !== (outcome !== null);
+      if (outcome !== null) refused.push(outcome);
+      for (const [key, savepoint] of savepoints) {
+        if (outcome === null) used.add(key);
+        else if (!this.rollBack(key, savepoint)) isExact = false;
+      }
+    }
+    if (!isExact) return { type: "retry", reason: "outdated", culprits: refused };
+    if (request.type === "dryRun") return null;
+    if (!isAsExpected) {
+      const refusals = results.map((answer) => (isRefusal(answer) ? answer : NO_RESULT));
+      return { type: "retry", reason: "outdated", results: refusals };
+    }
+    for (const key of keys) evaluation.bytes += key.bytes;
+    if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
+    for (const key of used) this.renewTtl(key);
+    return keys.some(({ isWrite }) => isWrite) ? this.hookBacklogFailure() : null;
+  }
+
+  /** Returns the operation that was refused, or the failure of the whole request, or `null`. */
+  private runMember(
+    plans: readonly KeyPlan[],
+    ranges: readonly OperationRange[],
+    savepoints: Map<StagedKey, Savepoint>,
+    evaluation: Evaluation,
+  ): Culprit | TransactionReply | null {
+    const { keys, results, firstResults, environment } = evaluation;
+    // Large Maps go last, since their patches cannot be undone.
+    const rank = ([at]: OperationRange) => Number(keys[at]?.isChunked);
+    for (const [at, from, end] of ranges.toSorted((a, b) => rank(a) - rank(b))) {
+      const [key, [, operations]] = [keys[at] as StagedKey, plans[at] as KeyPlan];
+      if (!savepoints.has(key)) savepoints.set(key, key.savepoint());
+      for (let index = from; index < end; index++) {
+        if (performance.now() > evaluation.sharedUntil) return TOO_SLOW;
+        const result = this.run(key, operations[index] as Operation, environment);
+        results[(firstResults[at] as number) + index] = evaluation.pack(result);
+        if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
+        if (result instanceof Refusal) return [at, index];
+      }
+    }
+    return null;
+  }
+
+  /** Continues from the plan's draft, if any. Returns `false` if that is outdated. */
+  private resume(key: StagedKey, [, , encodedDraft]: KeyPlan, isClient: boolean): boolean {
+    if (encodedDraft === undefined) return true;
+    const draft = this.readDraft(key, encodedDraft, isClient);
+    if (draft !== null) key.resume(draft);
+    return draft !== null;
+  }
+
+  private run(key: StagedKey, [isCommand, argument]: Operation, given: CommandEnvironment): Result {
+    return isCommand ? key.command(argument, given) : this.query(key, argument);
+  }
+
+  private rollBack(key: StagedKey, savepoint: Savepoint): boolean {
+    return key.rollBack(savepoint, () => this.context.queues.values.refresh(key.cached));
   }
 
   /** Not in a dry run, because a renewal changes the version that its draft relies on. */
@@ -214,6 +319,15 @@ export class Evaluator {
   private sign({ cached }: StagedKey, content: Uint8Array): Buffer {
     this.secret ??= randomBytes(SIGNATURE_BYTES);
     return createHmac("sha256", this.secret).update(cached.encoded).update(content).digest();
+  }
+}
+
+function orUnreadable(evaluate: () => TransactionReply | null): TransactionReply | null {
+  try {
+    return evaluate();
+  } catch (thrown) {
+    const message = `the transaction cannot be read: ${describeThrown(thrown)}`;
+    return { type: "rejected", code: "INVALID_ARGUMENT", message };
   }
 }
 

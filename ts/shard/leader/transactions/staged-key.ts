@@ -47,6 +47,17 @@ export interface CommandEnvironment {
   readonly isFinal: boolean;
 }
 
+/** A staged key before the operations of one transaction in a batch. */
+export interface Savepoint {
+  /** Only the first `stepCount` belong to it. */
+  readonly steps: Step[];
+  readonly stepCount: number;
+  readonly load: number;
+  readonly size: number;
+  readonly ends: number;
+  readonly chunked: ChunkedValue | null;
+}
+
 /** Approximate log bytes of a mutation besides its key and content. */
 const STEP_OVERHEAD_BYTES = 32;
 
@@ -105,6 +116,11 @@ export class StagedKey {
     return this.alarms !== null;
   }
 
+  /** Whether the value is a large Map, whose patches cannot be undone. */
+  get isChunked(): boolean {
+    return this.chunked !== null;
+  }
+
   toDraft(isObserved: boolean): Draft {
     return [this.version, this.load, isObserved, this.steps];
   }
@@ -113,16 +129,22 @@ export class StagedKey {
   resume([, load, , steps]: Draft): void {
     this.load = load;
     this.steps = [...steps];
+    this.readLastChange();
+  }
+
+  /** Takes the state from the steps. Returns `false` if they change nothing. */
+  private readLastChange(): boolean {
     const [change, content, size = 0, expiryField = 0] =
-      steps.findLast(([it]) => it !== "keep") ?? [];
-    if (change === undefined) return;
+      this.steps.findLast(([it]) => it !== "keep") ?? [];
+    if (change === undefined) return false;
     const stored = content instanceof Uint8Array ? readStored(new Reader(content)) : null;
     this.value = stored?.value;
     this.size = size;
     this.alarms = stored?.alarms ?? null;
     this.ends = stored?.ends ?? expiryField;
-    this.chunked = null;
+    this.chunked = this.encoded = null;
     this.isShared = false;
+    return true;
   }
 
   /** Makes `value` ready for a query. */
@@ -131,7 +153,7 @@ export class StagedKey {
     this.encoded = null;
   }
 
-  /** Runs a command. After a refusal, the staged key must not be committed. */
+  /** Runs a command. After a refusal, the staged key must be rolled back or discarded. */
   command(encodedArgument: Uint8Array, environment: CommandEnvironment): Result {
     const { runner, time, expiry, isObserved, isFinal } = environment;
     const argument = decodeValue(encodedArgument);
@@ -159,16 +181,41 @@ export class StagedKey {
     }
   }
 
-  /** Undoes what a failed operation did to the value, to find out whether later ones fail too. */
-  rollBack(loadCommitted: () => unknown): void {
-    if (isPrimitive(this.value)) return;
-    if (this.chunked !== null && !this.isShared) this.value = this.chunked.revert();
-    else if (this.changes > 0) this.resume(this.toDraft(false));
-    else {
-      this.value = loadCommitted();
-      this.chunked = this.cached.chunked;
-      this.isShared = true;
+  savepoint(): Savepoint {
+    const { steps, load, size, ends, chunked } = this;
+    return { steps, stepCount: steps.length, load, size, ends, chunked };
+  }
+
+  /**
+   * Undoes all operations since a savepoint, including what a failed one did to the value. Returns
+   * `false` if one has changed a large Map. The key must not be committed then.
+   */
+  rollBack(savepoint: Savepoint, reload: () => CachedKey): boolean {
+    const { steps, stepCount, load, size, ends, chunked } = savepoint;
+    [this.load, this.size, this.ends] = [load, size, ends];
+    if (chunked !== null && !this.isShared) {
+      if (this.chunked === chunked) this.value = chunked.revert();
+      return this.chunked === chunked && this.steps === steps && steps.length === stepCount;
     }
+    steps.length = stepCount;
+    this.steps = steps;
+    if (this.readLastChange()) return true;
+    const committed = reload();
+    this.value = committed.value;
+    this.alarms = committed.alarms;
+    this.chunked = committed.chunked;
+    this.encoded = null;
+    this.isShared = true;
+    return true;
+  }
+
+  /** Returns a large Map to the cache if all commands on it have failed. */
+  keepUnchangedChunks(): void {
+    if (this.chunked === null || this.isShared || this.isWrite) return;
+    this.chunked.revert();
+    [this.size, this.ends] = [this.cached.size, this.cached.ends];
+    this.keepChunks(this.version);
+    this.isShared = true;
   }
 
   /** Writes the steps as a chain of mutations. A key without steps is only locked. */

@@ -1,0 +1,129 @@
+/** Tracks which transactions of a batch are refused, and whether all shards agree on that. */
+import { isRefusal, type PackedAnswer } from "../../replica/machine/result.ts";
+import type { MemberPlan, OperationRange } from "../../shard/protocol/transaction-messages.ts";
+import type { PlannedKey } from "./plan.ts";
+
+/** A transaction in a batch. */
+interface Member {
+  readonly keys: readonly PlannedKey[];
+  /** Whether it has drafts, which cannot be taken out of the batch. */
+  readonly hasReads: boolean;
+}
+
+/** A member's key, and where its operations start among those of the merged key. */
+export interface Part<M> {
+  readonly member: M;
+  readonly key: PlannedKey;
+  from: number;
+}
+
+/** The operation that a leader refused, by its index in the part. */
+export interface Refused<M> {
+  readonly part: Part<M>;
+  readonly merged: PlannedKey;
+  readonly at: number;
+  readonly answer: PackedAnswer;
+}
+
+/**
+ * The refusals in one attempt or dry run of a batch.
+ *
+ * A leader may refuse a member that no other shard has been sent, and later requests then omit it.
+ * Any other member must pass. A *suspect*, which an earlier round found refused, is sent only to the
+ * key that refused it, and must be refused again. If all that holds, the shards have staged exactly
+ * what running the members one after the other would.
+ */
+export class BatchRefusals<M extends Member> {
+  /** The key on which each suspect is expected to fail. */
+  readonly suspects: ReadonlyMap<M, PlannedKey>;
+  private readonly members: readonly M[];
+  /** By merged key. */
+  private readonly parts: ReadonlyMap<PlannedKey, readonly Part<M>[]>;
+  private readonly requests: (readonly PlannedKey[])[] = [];
+  /** The number of requests that each member is in. */
+  private readonly sent = new Map<M, number>();
+  /** The members with all their keys on one shard, whose leader needs no expectation. */
+  private readonly confined = new Set<M>();
+
+  constructor(
+    members: readonly M[],
+    parts: ReadonlyMap<PlannedKey, readonly Part<M>[]>,
+    suspects: ReadonlyMap<M, PlannedKey>,
+  ) {
+    this.members = members;
+    this.parts = parts;
+    this.suspects = suspects;
+  }
+
+  /** As `Commit.membersOf`. */
+  membersOf(requests: readonly (readonly PlannedKey[])[]): MemberPlan[][] {
+    const refused = this.find();
+    const rangesByRequest = requests.map((keys) => {
+      const ranges = this.rangesIn(keys);
+      for (const [member, { length }] of ranges) {
+        if (refused.has(member)) ranges.delete(member);
+        else this.sent.set(member, (this.sent.get(member) ?? 0) + 1);
+        if (length === member.keys.length) this.confined.add(member);
+      }
+      this.requests.push(keys);
+      return ranges;
+    });
+    return rangesByRequest.map((ranges) =>
+      this.members
+        .filter((member) => ranges.has(member))
+        .map((member) => [this.mustPass(member), ranges.get(member) as OperationRange[]]),
+    );
+  }
+
+  /** The refusals among the results so far. */
+  find(keys: Iterable<PlannedKey> = this.parts.keys()): Map<M, Refused<M>> {
+    const found = new Map<M, Refused<M>>();
+    for (const merged of keys) {
+      if (!merged.results.some(isRefusal)) continue;
+      for (const part of this.parts.get(merged) ?? []) {
+        const results = merged.results.slice(part.from, part.from + part.key.operations.length);
+        const at = results.findIndex(isRefusal);
+        if (at >= 0)
+          found.set(part.member, { part, merged, at, answer: results[at] as PackedAnswer });
+      }
+    }
+    return found;
+  }
+
+  /** Set if one shard refused every member. Each then failed on committed state, which is final. */
+  findUnanimous(): Map<M, Refused<M>> | undefined {
+    return this.requests
+      .map((keys) => this.find(keys))
+      .find((it) => it.size === this.members.length);
+  }
+
+  /** The index of the first member with an unexpected outcome, or -1. Those before it are exact. */
+  firstSurprise(): number {
+    const refused = this.find();
+    return this.members.findIndex((member) => this.mustPass(member) === refused.has(member));
+  }
+
+  /** The suspects of the next round. */
+  nextSuspects(): Map<M, PlannedKey> {
+    const refused = [...this.find()].filter(([member]) => !this.confined.has(member));
+    return new Map(refused.map(([member, { part }]) => [member, part.key]));
+  }
+
+  private mustPass(member: M): boolean | null {
+    if (this.suspects.has(member)) return false;
+    return member.hasReads || (this.sent.get(member) ?? 0) > 1 ? true : null;
+  }
+
+  private rangesIn(keys: readonly PlannedKey[]): Map<M, OperationRange[]> {
+    const ranges = new Map<M, OperationRange[]>();
+    for (const [at, merged] of keys.entries()) {
+      for (const { member, key, from } of this.parts.get(merged) ?? []) {
+        if (key.operations.length === 0) continue;
+        const own = ranges.get(member) ?? [];
+        own.push([at, from, from + key.operations.length]);
+        ranges.set(member, own);
+      }
+    }
+    return ranges;
+  }
+}
