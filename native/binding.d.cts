@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (450bf780717e3497) by `npm run build`. Private.
+// Generated from crates/addon/src (090875a0230454c3) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -243,16 +243,17 @@ export declare class NativeEngine {
   /**
    * Reads up to `limit` records in key order: those unexpired at `now`, with a hash in
    * `start..end` and an ordered key in `lower..upper`. Returns null if the shard does not own
-   * `start` or has no complete ordered index.
+   * `start` or has no complete index. With `index`, the order and bounds are those of that
+   * declared index.
    */
-  listShard(group: number, start: number, end: number, lower: Uint8Array, upper: Uint8Array, reverse: boolean, limit: number, now: number, blocking: boolean): Buffer | null | Promise<Buffer | null>
+  listShard(group: number, start: number, end: number, lower: Uint8Array, upper: Uint8Array, reverse: boolean, limit: number, now: number, blocking: boolean, index?: number | undefined | null): Buffer | null | Promise<Buffer | null>
   /**
    * Selects about `limit` keys with a hash in `start..end` and an ordered key in `lower..upper`.
    * Counts those that exist at `countAt`, or returns their versions if that is negative. Returns
    * null if the shard does not own `start`, or lacks the index that narrower bounds than
-   * `""..0xff` need.
+   * `""..0xff` need. `index` is as for `listShard`.
    */
-  selectKeys(group: number, start: number, end: number, lower: Uint8Array, upper: Uint8Array, limit: number, countAt: number, blocking: boolean): Buffer | null | Promise<Buffer | null>
+  selectKeys(group: number, start: number, end: number, lower: Uint8Array, upper: Uint8Array, limit: number, countAt: number, blocking: boolean, index?: number | undefined | null): Buffer | null | Promise<Buffer | null>
   /** Like `currentRecords`, for the ordered keys in `lower..upper`, expired or not. */
   currentRecordsWithin(group: number, from: number, lower: Uint8Array, upper: Uint8Array, maxBytes: number, blocking: boolean): Buffer | null | Promise<Buffer | null>
   /**
@@ -422,7 +423,7 @@ export declare class NativeStandaloneShard {
   /** Returns the shard's status. */
   info(): NativeShardStatus
   /** Reads records in key order, as `NativeEngine.listShard` does. */
-  list(start: number, end: number, lower: Uint8Array, upper: Uint8Array, reverse: boolean, limit: number, now: number): Buffer | null
+  list(start: number, end: number, lower: Uint8Array, upper: Uint8Array, reverse: boolean, limit: number, now: number, index?: number | undefined | null): Buffer | null
   /** Reads keys of an outgoing range, or returns null if the transfer sends nothing from here. */
   copy(transfer: number, after: number, from: number, maxBytes: number): Buffer | null
   /** Lists keys in hash order, or returns null if the shard does not own `from`. */
@@ -443,7 +444,7 @@ export declare class NativeStandaloneShard {
   /** Like `currentRecords`, for the ordered keys in `lower..upper`, expired or not. */
   currentRecordsWithin(from: number, lower: Uint8Array, upper: Uint8Array, maxBytes: number): Buffer | null
   /** Counts keys or reads their versions, like the engine's `selectKeys`. */
-  select(start: number, end: number, lower: Uint8Array, upper: Uint8Array, limit: number, countAt: number): Buffer | null
+  select(start: number, end: number, lower: Uint8Array, upper: Uint8Array, limit: number, countAt: number, index?: number | undefined | null): Buffer | null
   /** Takes a snapshot of the current state. */
   state(): NativeShardState
   /** Replaces the state with a complete snapshot taken at `index`. */
@@ -620,6 +621,10 @@ export interface NativeShardStatus {
   bytes: number
   /** The hash below which all keys are in the ordered index; 0 without an index. */
   indexedBelow: number
+  /** The version of the definitions of the declared indexes; 0 if there never were any. */
+  indexVersion: number
+  /** For each declared index, its number and the hash below which it is complete. */
+  declaredIndexes: [number, number][]
   /** The number of idempotency keys, without those in the format of 0.4.0. */
   ids: number
   /** Their approximate memory use. */

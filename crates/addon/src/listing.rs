@@ -22,6 +22,10 @@ fn hash_range(start: f64, end: f64) -> Result<HashRange> {
     HashRange::new(start, end).map_err(|_| invalid("the hash range is empty"))
 }
 
+fn index_number(index: Option<f64>) -> Result<u32> {
+    Ok(integer("index", index.unwrap_or(0.0), u32::MAX.into())? as u32)
+}
+
 /// Copies a range of ordered keys.
 pub fn key_bounds(lower: &[u8], upper: &[u8]) -> KeyBounds {
     let (lower, upper) = (lower.to_vec(), upper.to_vec());
@@ -30,6 +34,7 @@ pub fn key_bounds(lower: &[u8], upper: &[u8]) -> KeyBounds {
 
 /// Validates the arguments of `listShard`.
 pub fn list_query(
+    index: Option<f64>,
     (start, end): (f64, f64),
     (lower, upper): (&[u8], &[u8]),
     reverse: bool,
@@ -37,6 +42,7 @@ pub fn list_query(
     now: f64,
 ) -> Result<ListQuery> {
     Ok(ListQuery {
+        index: index_number(index)?,
         hashes: hash_range(start, end)?,
         lower: lower.to_vec(),
         upper: upper.to_vec(),
@@ -66,14 +72,17 @@ pub fn encode_list_page(page: ListPage) -> Buffer {
 
 /// Validates the arguments of `selectKeys`.
 pub fn selection(
+    index: Option<f64>,
     (start, end): (f64, f64),
     (lower, upper): (&[u8], &[u8]),
     limit: f64,
     count_at: f64,
 ) -> Result<Selection> {
     let count_at = (count_at >= 0.0).then(|| number("countAt", count_at));
-    let is_everything = lower.is_empty() && upper == [0xff];
+    let index = index_number(index)?;
+    let is_everything = index == 0 && lower.is_empty() && upper == [0xff];
     Ok(Selection {
+        index,
         hashes: hash_range(start, end)?,
         bounds: (!is_everything).then(|| key_bounds(lower, upper)),
         limit: integer("limit", limit, ID_MAX)? as usize,

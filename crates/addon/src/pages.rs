@@ -112,7 +112,8 @@ impl NativeEngine {
 
     /// Reads up to `limit` records in key order: those unexpired at `now`, with a hash in
     /// `start..end` and an ordered key in `lower..upper`. Returns null if the shard does not own
-    /// `start` or has no complete ordered index.
+    /// `start` or has no complete index. With `index`, the order and bounds are those of that
+    /// declared index.
     #[napi(
         catch_unwind,
         ts_return_type = "Buffer | null | Promise<Buffer | null>"
@@ -133,9 +134,10 @@ impl NativeEngine {
         limit: f64,
         now: f64,
         blocking: bool,
+        index: Option<f64>,
     ) -> Result<Page<'env>> {
         let group = id("group", group)?;
-        let query = list_query((start, end), (lower, upper), reverse, limit, now)?;
+        let query = list_query(index, (start, end), (lower, upper), reverse, limit, now)?;
         self.page(env, group, blocking, move |engine| {
             Ok(engine.list_shard(group, &query)?.map(encode_list_page))
         })
@@ -144,7 +146,7 @@ impl NativeEngine {
     /// Selects about `limit` keys with a hash in `start..end` and an ordered key in `lower..upper`.
     /// Counts those that exist at `countAt`, or returns their versions if that is negative. Returns
     /// null if the shard does not own `start`, or lacks the index that narrower bounds than
-    /// `""..0xff` need.
+    /// `""..0xff` need. `index` is as for `listShard`.
     #[napi(
         catch_unwind,
         ts_return_type = "Buffer | null | Promise<Buffer | null>"
@@ -164,9 +166,10 @@ impl NativeEngine {
         limit: f64,
         count_at: f64,
         blocking: bool,
+        index: Option<f64>,
     ) -> Result<Page<'env>> {
         let group = id("group", group)?;
-        let selection = selection((start, end), (lower, upper), limit, count_at)?;
+        let selection = selection(index, (start, end), (lower, upper), limit, count_at)?;
         self.page(env, group, blocking, move |engine| {
             let page = engine.select_keys(group, &selection)?;
             Ok(page.map(encode_selected_keys))

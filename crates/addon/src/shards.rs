@@ -335,6 +335,11 @@ pub struct NativeShardStatus {
     pub bytes: f64,
     /// The hash below which all keys are in the ordered index; 0 without an index.
     pub indexed_below: u32,
+    /// The version of the definitions of the declared indexes; 0 if there never were any.
+    pub index_version: u32,
+    /// For each declared index, its number and the hash below which it is complete.
+    #[napi(ts_type = "[number, number][]")]
+    pub declared_indexes: Vec<(u32, u32)>,
     /// The number of idempotency keys, without those in the format of 0.4.0.
     pub ids: f64,
     /// Their approximate memory use.
@@ -366,6 +371,8 @@ impl From<NativeShardInfo> for NativeShardStatus {
             size: info.size,
             bytes: info.weight as f64,
             indexed_below: info.indexed_below.unwrap_or(0),
+            index_version: info.index_version,
+            declared_indexes: info.declared_indexes,
             ids: info.ids.count as f64,
             id_bytes: info.ids.bytes as f64,
             received_id_bytes: info.ids.received_bytes as f64,

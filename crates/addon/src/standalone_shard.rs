@@ -173,8 +173,9 @@ impl NativeStandaloneShard {
         reverse: bool,
         limit: f64,
         now: f64,
+        index: Option<f64>,
     ) -> Result<Option<Buffer>> {
-        let query = list_query((start, end), (lower, upper), reverse, limit, now)?;
+        let query = list_query(index, (start, end), (lower, upper), reverse, limit, now)?;
         Ok(js_result(self.shard.list(&query))?.map(encode_list_page))
     }
 
@@ -279,6 +280,7 @@ impl NativeStandaloneShard {
 
     /// Counts keys or reads their versions, like the engine's `selectKeys`.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    #[allow(clippy::too_many_arguments, reason = "it mirrors the engine's method")]
     pub fn select(
         &self,
         start: f64,
@@ -287,8 +289,9 @@ impl NativeStandaloneShard {
         upper: &[u8],
         limit: f64,
         count_at: f64,
+        index: Option<f64>,
     ) -> Result<Option<Buffer>> {
-        let selection = selection((start, end), (lower, upper), limit, count_at)?;
+        let selection = selection(index, (start, end), (lower, upper), limit, count_at)?;
         Ok(js_result(self.shard.select(&selection))?.map(encode_selected_keys))
     }
 

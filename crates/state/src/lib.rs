@@ -37,7 +37,7 @@
 //! - `shard`: the whole state: applies entries and serves reads
 //! - `sessions`: request deduplication and retry ordering
 //! - `ids`: idempotency keys
-//! - `table`: keys and values in hash order, and the optional index in key order
+//! - `table`: keys and values in hash order, and the optional indexes in key or field order
 //! - `entry`: the log entry format
 //! - `freeing`: hands large unreachable trees to another thread
 //! - `small_bytes`: compact storage for keys, values and results
@@ -64,9 +64,9 @@ pub use amount::Amount;
 pub use encoding::Malformed;
 pub use entry::{
     Action, CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, Decision,
-    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, HandedOffSegment, Mutation, NewIds,
-    Origin, Outcome, Put, RetainedRequest, Section, SessionFence, SessionMark, StampRange, Step,
-    TransactionStep, Transfer, Writes, put_chunk,
+    ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, HandedOffSegment, IndexDefinition,
+    IndexSet, Mutation, NewIds, Origin, Outcome, Put, RetainedRequest, Section, SessionFence,
+    SessionMark, StampRange, Step, TransactionStep, Transfer, Writes, put_chunk,
 };
 pub use freeing::{Garbage, discard_garbage_with, free_here};
 #[cfg(feature = "testing")]

@@ -20,6 +20,8 @@ export const UNINITIALIZED_INFO: NativeShardInfo = {
   applied: 0,
   time: 0,
   indexedBelow: 0,
+  indexVersion: 0,
+  declaredIndexes: [],
   ids: 0,
   idBytes: 0,
   receivedIdBytes: 0,

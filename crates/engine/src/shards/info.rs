@@ -31,6 +31,10 @@ pub struct NativeShardInfo {
     pub weight: u64,
     /// See [`Shard::indexed_below`].
     pub indexed_below: Option<u32>,
+    /// See [`Shard::index_version`].
+    pub index_version: u32,
+    /// See [`Shard::declared_indexes`].
+    pub declared_indexes: Vec<(u32, u32)>,
     /// See [`Shard::id_usage`].
     pub ids: IdUsage,
     /// See [`Shard::id_clock_ms`].
@@ -58,6 +62,8 @@ impl NativeShardInfo {
             size: tally.size().get(),
             weight: shard.weight(),
             indexed_below: shard.indexed_below(),
+            index_version: shard.index_version(),
+            declared_indexes: shard.declared_indexes().collect(),
             ids: shard.id_usage(),
             id_clock_ms: shard.id_clock_ms(),
             needs_id_clock: shard.needs_id_clock(),

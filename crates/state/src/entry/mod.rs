@@ -3,6 +3,7 @@
 mod chunk_patch;
 mod commands;
 mod ids;
+mod indexes;
 mod mutation;
 mod outcome;
 mod put;
@@ -14,6 +15,7 @@ pub use chunk_patch::{ChunkPatch, put_chunk};
 pub use commands::Commands;
 pub(crate) use ids::read_id;
 pub use ids::{HandedOffSegment, NewIds};
+pub use indexes::{IndexDefinition, IndexSet};
 pub use mutation::{CHAINED_BASE, Change, Command, Mutation};
 pub(crate) use mutation::{check_key, check_request};
 pub use outcome::Outcome;
@@ -115,6 +117,9 @@ pub enum Section<'a> {
     Check,
     /// Creates the ordered index if necessary, and adds the next batch of existing keys to it.
     IndexKeys,
+    /// Sets the declared indexes, unless the shard has a later version of them, and adds the next
+    /// batch of existing keys to the incomplete ones.
+    Indexes(IndexSet),
     /// Queues a hook event for the preceding mutation, which has at most one command.
     Hook {
         /// The command's encoded argument.
@@ -153,6 +158,7 @@ const FRAGMENT: u64 = 37;
 const STAMPS: u64 = 39;
 const INDEX_KEYS: u64 = 61;
 const IDS: u64 = 63;
+const INDEXES: u64 = 71;
 
 impl<'a> Entry<'a> {
     /// Encodes the entry. Validates it as `decode` does, so that invalid entries never reach a log.
@@ -192,10 +198,10 @@ impl<'a> Entry<'a> {
         Self::read_sections(Validator::new(&entry.sessions)?, reader, drop)
     }
 
-    /// Whether an encoded entry has a [`Section::IndexKeys`].
+    /// Whether an encoded entry has a [`Section::IndexKeys`] or a [`Section::Indexes`].
     #[must_use]
     pub fn indexes_keys(bytes: &'a [u8]) -> bool {
-        Self::raw_sections(bytes).any(|(kind, _)| kind == INDEX_KEYS)
+        Self::raw_sections(bytes).any(|(kind, _)| kind == INDEX_KEYS || kind == INDEXES)
     }
 
     /// Whether an encoded entry has a [`Section::Put`].
@@ -242,7 +248,7 @@ impl<'a> Entry<'a> {
                 // A resolve changes only locked keys, which no replica serves.
                 transaction::RESOLVE | transaction::RECOVER | transaction::FORGET => {}
                 mutation::KEEP | step::CALL | CHECK | HOOK | HOOK_DELIVERED | STAMPS => {}
-                INDEX_KEYS | IDS => {}
+                INDEX_KEYS | INDEXES | IDS => {}
                 _ => return false,
             }
         }
@@ -352,6 +358,10 @@ impl<'a> Section<'a> {
             Self::Transaction(step) => step.put(out),
             Self::Check => CHECK,
             Self::IndexKeys => INDEX_KEYS,
+            Self::Indexes(set) => {
+                set.put(out);
+                INDEXES
+            }
             Self::Ids(new) => {
                 new.put(out);
                 IDS
@@ -393,6 +403,7 @@ impl<'a> Section<'a> {
             | transaction::FORGET => Self::Transaction(TransactionStep::read(kind, &mut content)?),
             CHECK => Self::Check,
             INDEX_KEYS => Self::IndexKeys,
+            INDEXES => Self::Indexes(IndexSet::read(&mut content)?),
             IDS => Self::Ids(NewIds::read(&mut content)?),
             STAMPS => Self::Stamps(StampRange::read_all(&mut content)?),
             HOOK => Self::Hook {
@@ -503,6 +514,7 @@ impl<'a> Validator<'a> {
                 false => Err(Malformed("its stamps do not match its sessions")),
             },
             Section::IndexKeys => Ok(()),
+            Section::Indexes(set) => set.check(),
             Section::Check | Section::HookDelivered { .. } | Section::Fragment { .. } => Ok(()),
         }
     }

@@ -1,7 +1,7 @@
 //! Change tracking for incremental snapshots.
 
 use crate::limits::RECORD_OVERHEAD_BYTES;
-use crate::table::{Record, Table};
+use crate::table::{OrderedIndex, Record, Table};
 
 use super::Shard;
 
@@ -41,9 +41,7 @@ impl DirtyKeys {
 impl Shard {
     /// Makes the current state the base of the next incremental snapshot.
     pub fn mark_saved(&mut self) {
-        if let Some(index) = &mut self.table.ordered {
-            index.mark_saved();
-        }
+        self.table.for_each_index(OrderedIndex::mark_saved);
         self.dirty = Some(DirtyKeys {
             since: self.changes,
             deleted: Table::default(),

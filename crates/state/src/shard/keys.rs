@@ -3,7 +3,7 @@
 use raft_kv_routing::KeyHash;
 
 use crate::guards::{Guard, is_enabled};
-use crate::table::Record;
+use crate::table::{OrderedIndex, Record};
 
 use super::{Answer, Shard, Status};
 
@@ -40,11 +40,9 @@ impl Shard {
         Some(record)
     }
 
-    /// Each write removes a few keys of dropped ranges from the ordered index.
+    /// Each write removes a few keys of dropped ranges from each index.
     fn sweep_index(&mut self) {
-        if let Some(index) = &mut self.table.ordered {
-            index.sweep_leaf();
-        }
+        self.table.for_each_index(OrderedIndex::sweep_leaf);
     }
 
     pub(super) fn owns(&self, hash: u32) -> bool {

@@ -1,11 +1,12 @@
-//! Builds a shard's ordered index, and reads pages of records in key order.
+//! Builds a shard's indexes, and reads pages of records in their order.
 
 use raft_kv_routing::{HASH_SPACE, HashRange};
 
+use crate::entry::IndexSet;
 use crate::small_bytes::SmallBytes;
-use crate::table::{Direction, Record, Unreadable};
+use crate::table::{Direction, OrderedIndex, Record, Unreadable};
 
-use super::Shard;
+use super::{ApplyResult, Effect, Shard};
 
 /// A page ends once its keys and values reach this size.
 const LIST_BYTES_MAX: usize = 1024 * 1024;
@@ -16,9 +17,11 @@ pub(crate) const LIST_SKIPPED_KEYS_MAX: usize = if cfg!(test) { 50 } else { 4096
 /// Selects a page of records.
 #[derive(Clone, Debug)]
 pub struct ListQuery {
+    /// The number of a declared index, or 0 for key order.
+    pub index: u32,
     /// The shard must own the first of these hashes.
     pub hashes: HashRange,
-    /// The inclusive lower bound on the [ordered keys](crate::ordered_key).
+    /// The inclusive lower bound on the [ordered keys](crate::ordered_key), or an index's entries.
     pub lower: Vec<u8>,
     /// Their exclusive upper bound.
     pub upper: Vec<u8>,
@@ -43,6 +46,19 @@ pub struct ListPage {
 }
 
 impl Shard {
+    /// Applies a step of building the declared indexes, or with `None` the index in key order.
+    pub(super) fn index_step(
+        &mut self,
+        declared: Option<&IndexSet>,
+        applied: &mut ApplyResult,
+    ) -> Effect {
+        applied.needs_snapshot |= match declared {
+            Some(set) => self.table.index_next_values(set, self.hasher),
+            None => self.table.index_next_keys(self.hasher),
+        };
+        Effect::Accepted
+    }
+
     /// The hash below which all keys are in the ordered index, or `None` if there is no index. The
     /// index is complete at [`HASH_SPACE`].
     #[must_use]
@@ -50,12 +66,29 @@ impl Shard {
         Some(self.table.ordered.as_ref()?.indexed_below)
     }
 
+    /// The version of the definitions of the declared indexes, or 0 if there never were any.
+    #[must_use]
+    pub fn index_version(&self) -> u32 {
+        let declared = self.table.declared.as_ref();
+        declared.map_or(0, |it| it.definitions().version)
+    }
+
+    /// The number of each declared index, with the hash below which it is complete.
+    pub fn declared_indexes(&self) -> impl Iterator<Item = (u32, u32)> {
+        let declared = self.table.indexes().filter(|it| it.number > 0);
+        declared.map(|it| (it.number, it.indexed_below))
+    }
+
+    pub(super) fn complete_index(&self, number: u32) -> Option<&OrderedIndex> {
+        let mut indexes = self.table.indexes();
+        indexes.find(|it| it.number == number && it.indexed_below == HASH_SPACE)
+    }
+
     /// Reads a page. Returns `None` if the shard does not own the first hash, or has no complete
     /// index.
     pub fn list(&self, query: &ListQuery) -> Result<Option<ListPage>, Unreadable> {
         let own = self.range.filter(|own| own.contains(query.hashes.start()));
-        let index = self.table.ordered.as_ref();
-        let Some((own, index)) = own.zip(index.filter(|it| it.indexed_below == HASH_SPACE)) else {
+        let Some((own, index)) = own.zip(self.complete_index(query.index)) else {
             return Ok(None);
         };
         let hashes = query.hashes.start()..query.hashes.end().min(own.end());

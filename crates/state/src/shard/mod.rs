@@ -189,11 +189,8 @@ impl Shard {
                 Section::Transaction(step) => {
                     Effect::Replied(Reply::Verdict(applier.transact(index, step)))
                 }
-                Section::IndexKeys => {
-                    let Self { table, hasher, .. } = &mut *applier.shard;
-                    applied.needs_snapshot |= table.index_next_keys(*hasher);
-                    Effect::Accepted
-                }
+                Section::IndexKeys => applier.shard.index_step(None, &mut applied),
+                Section::Indexes(set) => applier.shard.index_step(Some(set), &mut applied),
                 Section::Check => {
                     applied.needs_checksum = true;
                     Effect::Replied(Reply::Checked { index })

@@ -156,9 +156,10 @@ impl<'a> MutationApplier<'a> {
         self.was_accepted = false;
         let refusal = self.refusal(&command, hash, None);
         let is_locked = self.shard.intents.is_locked(put.key) && is_enabled(Guard::Locked);
+        let may_apply = refusal.is_none() && !is_locked && !self.shard.put_needs_host(hash, put);
         let stored = self.shard.table.get(hash, put.key);
         let evaluation = Evaluation::of(put, stored, self.shard.now_ms);
-        let Some(evaluation) = evaluation.filter(|_| refusal.is_none() && !is_locked) else {
+        let Some(evaluation) = evaluation.filter(|_| may_apply) else {
             let origin = self.origin(&command);
             self.shard.sessions.expect_retry(origin, hash.hash);
             return Effect::Refused(vec![refusal.unwrap_or(Answer::RunAgain)]);
@@ -330,6 +331,18 @@ fn precondition_holds(mutation: &Mutation<'_>, present: Option<&Record>, now_ms:
 }
 
 impl Shard {
+    /// Whether a declared index leaves a put to the host.
+    fn put_needs_host(&mut self, hash: KeyHash, put: &Put<'_>) -> bool {
+        let Some(mut declared) = self.table.declared.take() else {
+            return false;
+        };
+        let stored = self.table.get(hash, put.key);
+        let present = stored.filter(|it| !it.is_expired(self.now_ms));
+        let needs_host = declared.needs_host(present.map(|it| &it.value), put.value);
+        self.table.declared = Some(declared);
+        needs_host
+    }
+
     /// Returns the reason, if any, to refuse a command regardless of its key's version. `before` is
     /// the same session's highest preceding request in the mutation.
     pub(super) fn refusal(

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use raft_kv_routing::{HASH_SPACE, HashRange, KeyHash};
+use raft_kv_routing::{HashRange, KeyHash};
 
 use crate::limits::PREFETCH_KEYS;
 use crate::small_bytes::SmallBytes;
@@ -38,6 +38,8 @@ impl KeyBounds {
 /// Selects a page of keys.
 #[derive(Clone, Debug)]
 pub struct Selection {
+    /// The number of the declared index that `bounds` refer to, or 0 for key order.
+    pub index: u32,
     /// The shard must own the first of these hashes.
     pub hashes: HashRange,
     /// With bounds, pages follow the key order. Without, they follow the hashes and need no index.
@@ -121,7 +123,13 @@ impl Shard {
                 keys.push((hash, SmallBytes::from(key)));
                 true
             };
-            let rest = visit_keys(self.complete_index()?, from..own.end(), bounds, limits, add);
+            let rest = visit_keys(
+                self.complete_index(0)?,
+                from..own.end(),
+                bounds,
+                limits,
+                add,
+            );
             rest.is_none().then_some((keys, own.end()))
         });
         let page = found.map(|(mut keys, end): (Vec<(KeyHash, SmallBytes)>, u32)| {
@@ -140,11 +148,6 @@ impl Shard {
             (records, end)
         });
         self.damage.check(page)
-    }
-
-    fn complete_index(&self) -> Option<&OrderedIndex> {
-        let index = self.table.ordered.as_deref();
-        index.filter(|it| it.indexed_below == HASH_SPACE)
     }
 
     fn select_in_hash_order(&self, selection: &Selection, hashes: HashRange) -> SelectedKeys {
@@ -186,7 +189,7 @@ impl Shard {
         hashes: HashRange,
         bounds: &KeyBounds,
     ) -> Option<SelectedKeys> {
-        let index = self.complete_index()?;
+        let index = self.complete_index(selection.index)?;
         let within = hashes.start()..hashes.end();
         let limits = (selection.limit, LIST_SKIPPED_KEYS_MAX);
         let mut page = SelectedKeys {

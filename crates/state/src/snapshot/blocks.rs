@@ -1,5 +1,6 @@
 //! The block index of a snapshot layer.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use raft_kv_routing::KeyHash;
@@ -30,8 +31,8 @@ pub(super) struct BlockIndex {
     tags: Vec<u16>,
     /// Upper bound on the keys' versions.
     pub(super) max_version: u64,
-    /// Stored in a frame of its own.
-    pub(super) ordered: OrderedBlocks,
+    /// By index number. Each is stored in a frame of its own.
+    pub(super) ordered: BTreeMap<u32, OrderedBlocks>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -87,7 +88,11 @@ impl BlockIndex {
         size_of_val(&self.last_hashes[..])
             + size_of_val(&self.blocks[..])
             + size_of_val(&self.tags[..])
-            + self.ordered.bytes()
+            + self
+                .ordered
+                .values()
+                .map(OrderedBlocks::bytes)
+                .sum::<usize>()
     }
 
     /// The block that may contain the key.

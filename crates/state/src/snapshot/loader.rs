@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use raft_kv_routing::{HASH_SPACE, HashRange, KeyHash};
+use raft_kv_routing::{HASH_SPACE, HashRange, KeyHash, KeyspaceHasher};
 
 use crate::encoding::{Malformed, Reader, TRUNCATED};
-use crate::entry::read_range;
+use crate::entry::{IndexSet, read_range};
 use crate::ids::Ids;
 use crate::limits::NUMBER_MAX;
 use crate::sessions::{RetainedResult, Sessions};
 use crate::shard::{Intents, Parked, Shard, Status, TransferOutcome};
 use crate::small_bytes::SmallBytes;
-use crate::table::{BackingStore, OrderedIndex, Record, Run, StoredKeys, Table, add_to_runs};
+use crate::table::{BackingStore, Record, Run, StoredKeys, Table, add_to_runs};
 use crate::tally::Tally;
 
 use super::blocks::BlockIndex;
@@ -59,8 +59,11 @@ pub struct SnapshotLoader {
     file: Option<Arc<dyn SnapshotFile>>,
     layers: Vec<Layer>,
     blocks: BlockIndex,
-    /// Joins the table last, since it would otherwise follow the loading of the records.
-    ordered: Option<OrderedIndex>,
+    /// Holds only the indexes. They join the shard's table last, since they would otherwise follow
+    /// the loading of the records.
+    indexes: Table,
+    /// The number of the index whose frames are being read.
+    index: Option<u32>,
     /// The encoded runs, if an index was read.
     runs: Option<Vec<u8>>,
     /// Runs computed from the keys of a full snapshot.
@@ -101,7 +104,7 @@ impl SnapshotLoader {
             lower_layer_weight: self.lower_layer_weight.max(weight),
             keyspace: self.keyspace,
             layers: self.layers,
-            ordered: self.ordered,
+            indexes: self.indexes,
             ..Self::default()
         })
     }
@@ -170,20 +173,25 @@ impl SnapshotLoader {
 
     fn end(mut self) -> Result<(Shard, Arc<BlockIndex>), SnapshotError> {
         let (mut shard, blocks) = self.end_layer()?;
-        if let Some(index) = &mut self.ordered {
+        self.indexes.for_each_index(|index| {
+            let number = index.number;
             index.set_layers(self.layers.iter().rev().map(|layer| {
                 let (layer, damage) = (layer.clone(), shard.damage.clone());
-                Arc::new(OrderedLayer { layer, damage }) as Arc<dyn StoredKeys>
+                Arc::new(OrderedLayer {
+                    layer,
+                    index: number,
+                    damage,
+                }) as Arc<dyn StoredKeys>
             }));
-        }
-        let ordered = self.ordered.take().map(Box::new);
+        });
         if !self.layers.is_empty() {
             let runs = self.take_runs()?;
             let store = SnapshotStore::new(self.layers, shard.hasher, shard.damage.clone());
             let store: Arc<dyn BackingStore> = Arc::new(store);
             shard.table = Table::evicted(runs, &store);
         }
-        shard.table.ordered = ordered;
+        shard.table.ordered = self.indexes.ordered;
+        shard.table.declared = self.indexes.declared;
         if shard.damage.is_set() {
             return Err(SnapshotError::Damaged);
         }
@@ -274,10 +282,9 @@ impl SnapshotLoader {
             }
             frame::BLOCKS if self.file.is_some() => self.blocks = BlockIndex::read(&mut reader)?,
             frame::RUNS if self.file.is_some() => self.runs = Some(reader.rest().to_vec()),
-            frame::ORDERED..=frame::ORDERED_BLOCKS => {
-                let new = || OrderedIndex::new(shard.hasher);
-                self.ordered.get_or_insert_with(new);
-                self.load_ordered(kind, &mut reader, start, frame)?;
+            frame::ORDERED..=frame::DECLARED => {
+                let hasher = shard.hasher;
+                self.load_ordered(kind, &mut reader, (start, frame), hasher)?;
             }
             frame::END => {
                 shard.hooks.validate()?;
@@ -291,20 +298,34 @@ impl SnapshotLoader {
         expect_end(reader)
     }
 
-    /// Loads a frame of the ordered index.
+    /// Loads a frame of the ordered indexes.
     fn load_ordered(
         &mut self,
         kind: u64,
         reader: &mut Reader<'_>,
-        start: usize,
-        frame: &[u8],
+        (start, frame): (usize, &[u8]),
+        hasher: KeyspaceHasher,
     ) -> Result<(), Malformed> {
-        let blocks = &mut self.blocks.ordered;
-        match (kind, &mut self.ordered) {
-            (frame::ORDERED, Some(index)) => {
-                index.indexed_below = reader.varint_u32()?.min(HASH_SPACE);
-            }
-            (frame::ORDERED_KEYS, Some(index)) => {
+        if kind == frame::DECLARED {
+            let set = IndexSet::read(reader)?;
+            let declared = self.indexes.declared.get_or_insert_default();
+            return set.check().map(|()| declared.define(&set, hasher));
+        }
+        let mut indexed_below = 0;
+        if kind == frame::ORDERED {
+            indexed_below = reader.varint_u32()?.min(HASH_SPACE);
+            self.index = Some(if reader.is_empty() {
+                0
+            } else {
+                reader.varint_u32()?
+            });
+        }
+        let index = self.index.and_then(|it| self.indexes.index_mut(it, hasher));
+        let index = index.ok_or(Malformed("ordered keys belong to no index"))?;
+        let blocks = self.blocks.ordered.entry(index.number).or_default();
+        match kind {
+            frame::ORDERED => index.indexed_below = indexed_below,
+            frame::ORDERED_KEYS => {
                 let items = read_block(reader, blocks.last_key())?;
                 let (first, last) = (&items[0].key, &items[items.len() - 1].key);
                 blocks.add(self.position + start as u64, frame, first, last);

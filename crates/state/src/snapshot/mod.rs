@@ -24,9 +24,10 @@ use crate::encoding::{put_bytes, put_varint};
 use crate::entry::put_range;
 use crate::limits::PIECE_BYTES;
 use crate::shard::{DirtyKeys, HookCursor, Shard};
-use crate::table::{MergedScan, Record, Scan, SnapshotItems, Table, Unreadable};
+use crate::table::{MergedScan, OrderedIndex, Record, Scan, SnapshotItems, Table, Unreadable};
 
 use blocks::BlockIndex;
+use ordered::OrderedBlocks;
 
 pub use index_builder::IndexBuilder;
 pub use loader::{SnapshotError, SnapshotLoader};
@@ -66,10 +67,13 @@ mod frame {
     pub(super) const INTENTS: u64 = 13;
     /// Only once the shard has stored idempotency keys outside its sessions.
     pub(super) const IDS: u64 = 14;
-    /// Only with an ordered index: its progress, a block of its keys, and in an index their places.
+    /// For each ordered index: its progress, a block of its keys, and in a snapshot's index their
+    /// places.
     pub(super) const ORDERED: u64 = 20;
     pub(super) const ORDERED_KEYS: u64 = 21;
     pub(super) const ORDERED_BLOCKS: u64 = 22;
+    /// Only once the shard has had declared indexes: their definitions.
+    pub(super) const DECLARED: u64 = 23;
 }
 
 /// The shard's own keys followed by received keys, merged in order with deletions.
@@ -89,7 +93,10 @@ enum Cursor {
     Fragment(usize),
     Hook(HookCursor),
     Record(Box<Keys>),
-    Ordered(Box<SnapshotItems>),
+    /// The first ordered index with at least this number.
+    Index(u32),
+    /// The keys of the index with this number.
+    Ordered(u32, Box<SnapshotItems>),
     Tombstone(Scan),
     Done,
 }
@@ -267,7 +274,7 @@ impl Snapshot {
 
     /// Appends a block of ordered keys, if one is next.
     fn append_ordered_keys(&mut self) -> bool {
-        let Cursor::Ordered(items) = &mut self.next else {
+        let &mut Cursor::Ordered(number, ref mut items) = &mut self.next else {
             return false;
         };
         let Some((first, last)) = ordered::put_block(&mut self.content, items) else {
@@ -277,7 +284,8 @@ impl Snapshot {
         self.append(frame::ORDERED_KEYS);
         if let Some(BlockIndex { ordered, .. }) = &mut self.blocks {
             let offset = self.position + (start - CHECKSUM_BYTES) as u64;
-            ordered.add(offset, &self.stream[start..], &first, &last);
+            let blocks = ordered.entry(number).or_default();
+            blocks.add(offset, &self.stream[start..], &first, &last);
         }
         true
     }
@@ -345,10 +353,9 @@ impl Snapshot {
                     None => Cursor::Tombstone(shard.tombstones.scan(ALL)),
                 };
             }
-            Cursor::Record(_) if self.shard.table.ordered.is_some() => return self.begin_ordered(),
-            Cursor::Record(_) | Cursor::Ordered(_) => {
-                self.next = Cursor::Tombstone(shard.tombstones.scan(ALL));
-            }
+            Cursor::Record(_) => return self.begin_indexes(),
+            &mut Cursor::Index(from) => return self.begin_index(from),
+            Cursor::Ordered(number, _) => self.next = Cursor::Index(*number + 1),
             Cursor::Tombstone(scan) => {
                 let next = scan.next();
                 return Some(self.write_tombstone_or_end(next));
@@ -369,10 +376,21 @@ impl Snapshot {
         frame::TOMBSTONE
     }
 
-    fn begin_ordered(&mut self) -> Option<u64> {
-        let index = self.shard.table.ordered.as_ref()?;
-        put_varint(&mut self.content, index.indexed_below.into());
-        self.next = Cursor::Ordered(Box::new(index.snapshot_items(self.since.is_some())));
+    fn begin_indexes(&mut self) -> Option<u64> {
+        self.next = Cursor::Index(0);
+        let declared = self.shard.table.declared.as_ref()?;
+        declared.definitions().put(&mut self.content);
+        Some(frame::DECLARED)
+    }
+
+    fn begin_index(&mut self, from: u32) -> Option<u64> {
+        let Some(index) = self.shard.table.indexes().find(|it| it.number >= from) else {
+            self.next = Cursor::Tombstone(self.shard.tombstones.scan(ALL));
+            return None;
+        };
+        put_progress(&mut self.content, index);
+        let items = index.snapshot_items(self.since.is_some());
+        self.next = Cursor::Ordered(index.number, Box::new(items));
         Some(frame::ORDERED)
     }
 
@@ -417,10 +435,16 @@ fn index(shard: &Shard, since: Option<u64>, blocks: &BlockIndex) -> Vec<u8> {
         run.put(&mut index.content);
     }
     index.append(frame::RUNS);
-    if let Some(indexed_below) = shard.indexed_below() {
-        put_varint(&mut index.content, indexed_below.into());
+    if let Some(declared) = &shard.table.declared {
+        declared.definitions().put(&mut index.content);
+        index.append(frame::DECLARED);
+    }
+    let none = OrderedBlocks::default();
+    for ordered in shard.table.indexes() {
+        put_progress(&mut index.content, ordered);
         index.append(frame::ORDERED);
-        blocks.ordered.put(&mut index.content);
+        let places = blocks.ordered.get(&ordered.number).unwrap_or(&none);
+        places.put(&mut index.content);
         index.append(frame::ORDERED_BLOCKS);
     }
     while index.write_frame() {}
@@ -428,6 +452,13 @@ fn index(shard: &Shard, since: Option<u64>, blocks: &BlockIndex) -> Vec<u8> {
     let (head, content) = index.stream.split_at_mut(CHECKSUM_BYTES);
     head.copy_from_slice(&checksum(0, content).to_le_bytes());
     index.stream
+}
+
+fn put_progress(out: &mut Vec<u8>, index: &OrderedIndex) {
+    put_varint(out, index.indexed_below.into());
+    if index.number > 0 {
+        put_varint(out, index.number.into());
+    }
 }
 
 /// A piece's checksum, seeded with that of the previous piece.

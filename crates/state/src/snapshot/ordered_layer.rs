@@ -12,16 +12,20 @@ use crate::table::{Chunk, DamageFlag, Direction, Item, ReadMode, StoredKeys};
 use super::ordered::read_block;
 use super::store::Layer;
 
-/// The ordered keys of one layer. A failed blocking read sets `damage`.
+/// The ordered keys of one index in one layer. A failed blocking read sets `damage`.
 #[derive(Debug)]
 pub(super) struct OrderedLayer {
     pub(super) layer: Layer,
+    pub(super) index: u32,
     pub(super) damage: DamageFlag,
 }
 
 impl StoredKeys for OrderedLayer {
     fn seek(&self, boundary: &[u8], direction: Direction, mode: ReadMode) -> Option<Option<Chunk>> {
-        for (extent, checksum) in self.layer.blocks.ordered.beyond(boundary, direction) {
+        let Some(blocks) = self.layer.blocks.ordered.get(&self.index) else {
+            return Some(None);
+        };
+        for (extent, checksum) in blocks.beyond(boundary, direction) {
             let items = match self.read(extent, checksum, mode) {
                 Ok(items) => Arc::new(items),
                 Err(_) if mode == ReadMode::NonBlocking => return None,

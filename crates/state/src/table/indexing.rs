@@ -1,8 +1,10 @@
-//! Adds a table's existing keys to its ordered index.
+//! Gives access to a table's indexes, and adds its existing keys to new ones.
 
 use raft_kv_routing::{HASH_SPACE, HashRange, KeyspaceHasher};
 
-use super::{OrderedIndex, Table};
+use crate::entry::IndexSet;
+
+use super::{OrderedIndex, Record, Table};
 
 /// The keys that one step indexes. Every replica must use the same limits, in every release.
 const STEP_KEYS: usize = if cfg!(test) { 40 } else { 2048 };
@@ -11,25 +13,89 @@ const STEP_KEYS: usize = if cfg!(test) { 40 } else { 2048 };
 const STEP_BYTES: usize = 4 * 1024 * 1024;
 
 impl Table {
+    /// The index in key order, if there is one, and then the declared indexes.
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = &OrderedIndex> {
+        let declared = self.declared.iter().flat_map(|it| &it.indexes);
+        self.ordered.as_deref().into_iter().chain(declared)
+    }
+
+    /// Like [`Self::indexes`].
+    #[inline]
+    pub(crate) fn for_each_index(&mut self, mut visit: impl FnMut(&mut OrderedIndex)) {
+        if let Some(index) = &mut self.ordered {
+            visit(index);
+        }
+        if let Some(declared) = &mut self.declared {
+            declared.indexes.iter_mut().for_each(visit);
+        }
+    }
+
+    /// The index with a number. Creates the index in key order if that is the one.
+    pub(crate) fn index_mut(
+        &mut self,
+        number: u32,
+        hasher: KeyspaceHasher,
+    ) -> Option<&mut OrderedIndex> {
+        if number == 0 {
+            return Some(
+                self.ordered
+                    .get_or_insert_with(|| Box::new(OrderedIndex::new(hasher))),
+            );
+        }
+        let mut declared = self.declared.as_mut()?.indexes.iter_mut();
+        declared.find(|it| it.number == number)
+    }
+
     /// Creates the ordered index if necessary, and adds the next keys in hash order. Returns whether
     /// this completed an index that took several steps.
     pub(crate) fn index_next_keys(&mut self, hasher: KeyspaceHasher) -> bool {
         let from = self.ordered.as_ref().map_or(0, |it| it.indexed_below);
-        let records = self.scan(HashRange::new(from, HASH_SPACE).ok());
+        let (records, below) = self.next_step(from);
         let index = self
             .ordered
             .get_or_insert_with(|| Box::new(OrderedIndex::new(hasher)));
-        let mut bytes = 0;
-        for (count, record) in records.enumerate() {
-            let hash = record.hash.hash;
-            if (count >= STEP_KEYS || bytes >= STEP_BYTES) && hash >= index.indexed_below {
-                return false;
-            }
-            index.indexed_below = hash + 1;
-            index.insert(hash, &record.key);
-            bytes += record.key.len() + record.value.length();
+        index.indexed_below = below;
+        for record in records {
+            index.insert(record.hash.hash, &record.key);
         }
-        index.indexed_below = HASH_SPACE;
-        (1..HASH_SPACE).contains(&from)
+        is_long_build_complete(from, below)
     }
+
+    /// Adopts the definitions unless they are outdated, and adds the next keys to the declared
+    /// indexes that have come least far. The result is as for [`Self::index_next_keys`].
+    pub(crate) fn index_next_values(&mut self, set: &IndexSet, hasher: KeyspaceHasher) -> bool {
+        let mut declared = self.declared.take().unwrap_or_default();
+        declared.define(set, hasher);
+        let progress = declared.indexes.iter().map(|it| it.indexed_below);
+        let from = progress.min().unwrap_or(HASH_SPACE);
+        let (records, below) = self.next_step(from);
+        let is_behind = |index: &OrderedIndex| index.indexed_below == from;
+        for record in &records {
+            let key = (record.hash.hash, &record.key[..]);
+            declared.update(key, [None, Some(&record.value)], is_behind);
+        }
+        for index in declared.indexes.iter_mut().filter(|it| is_behind(it)) {
+            index.indexed_below = below;
+        }
+        self.declared = Some(declared).filter(|it| it.definitions().version > 0);
+        is_long_build_complete(from, below)
+    }
+
+    /// The records of the step that starts at a hash, and the hash at which the next one starts.
+    fn next_step(&self, from: u32) -> (Vec<Record>, u32) {
+        let (mut records, mut bytes, mut below) = (Vec::new(), 0, from);
+        for record in self.scan(HashRange::new(from, HASH_SPACE).ok()) {
+            if (records.len() >= STEP_KEYS || bytes >= STEP_BYTES) && record.hash.hash >= below {
+                return (records, below);
+            }
+            below = record.hash.hash + 1;
+            bytes += record.key.len() + record.value.length();
+            records.push(record);
+        }
+        (records, HASH_SPACE)
+    }
+}
+
+fn is_long_build_complete(from: u32, below: u32) -> bool {
+    below == HASH_SPACE && (1..HASH_SPACE).contains(&from)
 }

@@ -38,7 +38,7 @@ pub use damage::Unreadable;
 pub use evicted_leaf::ReadMode;
 pub(crate) use evicted_leaf::{BackingStore, overlay};
 pub use non_blocking::NonBlockingScan;
-pub(crate) use ordered::{Chunk, Item, OrderedIndex, SnapshotItems, StoredKeys};
+pub(crate) use ordered::{Chunk, DeclaredIndexes, Item, OrderedIndex, SnapshotItems, StoredKeys};
 pub use ordered::{Direction, ordered_key};
 pub(crate) use runs::{Run, add_to_runs};
 pub(crate) use scan::MergedScan;
@@ -174,6 +174,8 @@ pub(crate) struct Table {
     preloaded: Vec<Record>,
     /// Follows every creation and deletion of a key.
     pub(crate) ordered: Option<Box<OrderedIndex>>,
+    /// Follow every change of a value.
+    pub(crate) declared: Option<Box<DeclaredIndexes>>,
 }
 
 /// A prepared lookup of one key. It holds the key's leaf, so it can be completed without access to
@@ -265,7 +267,7 @@ impl Table {
 
     /// Approximate memory used by records and ordered keys that are not evicted.
     pub(crate) fn bytes(&self) -> u64 {
-        self.root.total().bytes + self.ordered.as_ref().map_or(0, |index| index.bytes())
+        self.root.total().bytes + self.indexes().map(OrderedIndex::bytes).sum::<u64>()
     }
 
     /// Approximate memory that the records would use if none were evicted.
@@ -297,11 +299,24 @@ impl Table {
     pub(crate) fn exchange(&mut self, record: &mut Record) -> bool {
         let difference = &mut Total::default();
         let read = &mut self.take_preloaded(record.hash, &record.key);
+        let value = self.declared.as_ref().map(|_| record.value.clone());
         let existed = self.root.exchange(Span::ALL, record, difference, read);
         if !existed && let Some(index) = &mut self.ordered {
             index.insert(record.hash.hash, &record.key);
         }
+        if let Some(value) = &value {
+            self.track_value(record, [existed.then_some(&record.value), Some(value)]);
+        }
         existed
+    }
+
+    /// Updates the declared indexes with a key's values before and after a change.
+    #[inline(never)]
+    fn track_value(&mut self, record: &Record, values: [Option<&Value>; 2]) {
+        let hash = record.hash.hash;
+        if let Some(declared) = &mut self.declared {
+            declared.update((hash, &record.key), values, |index| index.covers(hash));
+        }
     }
 
     pub(crate) fn remove(&mut self, hash: KeyHash, key: &[u8]) -> Option<Record> {
@@ -310,6 +325,7 @@ impl Table {
         if let Some(index) = &mut self.ordered {
             index.remove(hash.hash, key);
         }
+        self.track_value(&removed, [Some(&removed.value), None]);
         Some(removed)
     }
 
@@ -335,9 +351,7 @@ impl Table {
     /// ordered index, no key may lie above the range, and its keys in memory are visited.
     pub(crate) fn cut(&mut self, range: HashRange) -> Self {
         self.preloaded.clear();
-        if let Some(index) = &mut self.ordered {
-            index.truncate(range.start());
-        }
+        self.for_each_index(|index| index.truncate(range.start()));
         Self {
             root: self.root.cut(Span::ALL, range),
             index_bytes: self.index_bytes,

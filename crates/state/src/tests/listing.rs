@@ -80,6 +80,7 @@ fn ordered_shard(keys: u16) -> Shard {
 
 fn query(shard: &Shard, (from, to): (u16, u16), direction: Direction, limit: usize) -> ListQuery {
     ListQuery {
+        index: 0,
         hashes: HashRange::new(shard.range().unwrap().start(), HASH_SPACE).unwrap(),
         lower: boundary(from),
         upper: boundary(to),
@@ -306,6 +307,7 @@ fn check_selection(
 ) {
     let own = shard.range().unwrap();
     let selection = |count_at_ms| Selection {
+        index: 0,
         hashes: HashRange::new(own.start(), HASH_SPACE).unwrap(),
         bounds: bounds.clone(),
         limit,

@@ -4,38 +4,54 @@
 use crate::encoding::{Reader, put_bytes, put_varint};
 
 /// Tags of the host's encoding (`ts/base/codec/tags.ts`).
-mod host {
-    pub(super) const TINY_INTEGER_MAX: u8 = 0x3f;
-    pub(super) const FALSE: u8 = 0x42;
-    pub(super) const TRUE: u8 = 0x43;
-    pub(super) const INT8: u8 = 0x44;
-    pub(super) const INT16: u8 = 0x45;
-    pub(super) const INT32: u8 = 0x46;
-    pub(super) const FLOAT64: u8 = 0x47;
-    pub(super) const BIGINT: u8 = 0x48;
-    pub(super) const NEGATIVE_BIGINT: u8 = 0x49;
-    pub(super) const LATIN1: u8 = 0x4a;
-    pub(super) const UTF8: u8 = 0x4b;
-    pub(super) const UTF16: u8 = 0x4c;
-    pub(super) const BYTES: u8 = 0x4d;
-    pub(super) const ARRAY: u8 = 0x4e;
-    pub(super) const SHORT_TEXT: u8 = 0x80;
+pub(super) mod host {
+    pub(crate) const TINY_INTEGER_MAX: u8 = 0x3f;
+    pub(crate) const UNDEFINED: u8 = 0x40;
+    pub(crate) const NULL: u8 = 0x41;
+    pub(crate) const FALSE: u8 = 0x42;
+    pub(crate) const TRUE: u8 = 0x43;
+    pub(crate) const INT8: u8 = 0x44;
+    pub(crate) const INT16: u8 = 0x45;
+    pub(crate) const INT32: u8 = 0x46;
+    pub(crate) const FLOAT64: u8 = 0x47;
+    pub(crate) const BIGINT: u8 = 0x48;
+    pub(crate) const NEGATIVE_BIGINT: u8 = 0x49;
+    pub(crate) const LATIN1: u8 = 0x4a;
+    pub(crate) const UTF8: u8 = 0x4b;
+    pub(crate) const UTF16: u8 = 0x4c;
+    pub(crate) const BYTES: u8 = 0x4d;
+    pub(crate) const ARRAY: u8 = 0x4e;
+    pub(crate) const LOOSE_ARRAY: u8 = 0x4f;
+    pub(crate) const OBJECT: u8 = 0x50;
+    pub(crate) const END: u8 = 0x51;
+    pub(crate) const DATE: u8 = 0x52;
+    pub(crate) const MAP: u8 = 0x53;
+    pub(crate) const SET: u8 = 0x54;
+    pub(crate) const ARRAY_BUFFER: u8 = 0x55;
+    pub(crate) const VIEW: u8 = 0x56;
+    pub(crate) const ERROR: u8 = 0x57;
+    pub(crate) const REGEXP: u8 = 0x58;
+    pub(crate) const BOXED: u8 = 0x59;
+    pub(crate) const REFERENCE: u8 = 0x5a;
+    pub(crate) const REFERENCES_FOLLOW: u8 = 0x5b;
+    pub(crate) const ALARMS: u8 = 0x5e;
+    pub(crate) const SHORT_TEXT: u8 = 0x80;
 }
 
 /// Ends a byte string, a string or an array, and sorts before any continuation.
-const END: u8 = 0;
-const BYTES: u8 = 1;
-const TEXT: u8 = 2;
-const NEGATIVE_BIGINT: u8 = 3;
-const BIGINT: u8 = 4;
-const NUMBER: u8 = 5;
-const FALSE: u8 = 6;
-const TRUE: u8 = 7;
-const ARRAY: u8 = 8;
+pub(super) const END: u8 = 0;
+pub(super) const BYTES: u8 = 1;
+pub(super) const TEXT: u8 = 2;
+pub(super) const NEGATIVE_BIGINT: u8 = 3;
+pub(super) const BIGINT: u8 = 4;
+pub(super) const NUMBER: u8 = 5;
+pub(super) const FALSE: u8 = 6;
+pub(super) const TRUE: u8 = 7;
+pub(super) const ARRAY: u8 = 8;
 /// Follows a zero byte that is content.
 const ESCAPE: u8 = 0xff;
 
-const NESTING_MAX: usize = 16;
+pub(super) const NESTING_MAX: usize = 16;
 const SIGN: u64 = 1 << 63;
 
 /// The ordered form of an encoded key, or `None` if the host's encoder cannot have produced it.
@@ -57,7 +73,7 @@ pub(crate) fn decode_key(mut ordered: &[u8], out: &mut Vec<u8>) -> Option<()> {
     ordered.is_empty().then_some(())
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     rest.split_off(..N)?.try_into().ok()
 }
 
@@ -73,7 +89,7 @@ fn take_sized<'a>(rest: &mut &'a [u8], unit: usize) -> Option<&'a [u8]> {
     rest.split_off(..length)
 }
 
-fn put_ordered(out: &mut Vec<u8>, rest: &mut &[u8], depth: usize) -> Option<()> {
+pub(super) fn put_ordered(out: &mut Vec<u8>, rest: &mut &[u8], depth: usize) -> Option<()> {
     let [tag] = take(rest)?;
     match tag {
         0..=host::TINY_INTEGER_MAX => put_number(out, tag.into())?,
@@ -105,14 +121,18 @@ fn put_ordered(out: &mut Vec<u8>, rest: &mut &[u8], depth: usize) -> Option<()> 
 }
 
 fn put_number(out: &mut Vec<u8>, number: f64) -> Option<()> {
+    put_float(out, NUMBER, number)
+}
+
+pub(super) fn put_float(out: &mut Vec<u8>, tag: u8, number: f64) -> Option<()> {
     let bits = number.to_bits();
-    out.push(NUMBER);
+    out.push(tag);
     out.extend(if bits < SIGN { bits | SIGN } else { !bits }.to_be_bytes());
     (!number.is_nan()).then_some(())
 }
 
 /// A negative number has all bits inverted, so that larger magnitudes sort first.
-fn bigint_mask(tag: u8) -> u8 {
+pub(super) fn bigint_mask(tag: u8) -> u8 {
     if tag == NEGATIVE_BIGINT { 0xff } else { 0 }
 }
 
@@ -136,7 +156,7 @@ fn put_latin1(out: &mut Vec<u8>, text: &[u8]) {
     put_escaped(out, TEXT, text.as_bytes());
 }
 
-fn put_escaped(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
+pub(super) fn put_escaped(out: &mut Vec<u8>, tag: u8, content: &[u8]) {
     out.push(tag);
     for part in content.split_inclusive(|byte| *byte == 0) {
         out.extend_from_slice(part);
@@ -220,7 +240,7 @@ fn put_host(out: &mut Vec<u8>, rest: &mut &[u8], depth: usize) -> Option<()> {
     Some(())
 }
 
-fn take_escaped<'a>(rest: &mut &'a [u8]) -> Option<std::borrow::Cow<'a, [u8]>> {
+pub(super) fn take_escaped<'a>(rest: &mut &'a [u8]) -> Option<std::borrow::Cow<'a, [u8]>> {
     let mut unescaped = Vec::new();
     loop {
         let zero = rest.iter().position(|byte| *byte == 0)?;

@@ -1,8 +1,11 @@
-//! The ordered index: a table's keys in key order.
+//! Ordered indexes: a table's keys in key order, or in the order of their values' fields.
 
+mod declared;
+mod fields;
 mod gaps;
 mod key;
 mod merge;
+mod terms;
 mod tree;
 
 use std::sync::Arc;
@@ -16,8 +19,10 @@ use super::NonBlockingScan;
 use gaps::Gaps;
 use key::decode_key;
 use merge::{Merge, Place, Source};
+use terms::key_after_terms;
 use tree::KeyTree;
 
+pub(crate) use declared::DeclaredIndexes;
 pub use key::ordered_key;
 pub(crate) use merge::StoredKeys;
 pub use tree::Direction;
@@ -29,7 +34,8 @@ const GAP_KEYS_MIN: usize = if cfg!(test) { 3 } else { 64 };
 /// Leaves that are swept as soon as a range leaves, which covers a small shard.
 const SWEPT_LEAVES_MAX: usize = if cfg!(test) { 4 } else { 1024 };
 
-/// The ordered keys of a table's records. Cloning is cheap.
+/// The ordered keys of a table's records, each preceded by its terms if the index is a declared one.
+/// Cloning is cheap.
 ///
 /// While the table is in memory, so are all its ordered keys. Once it is evicted, they are read
 /// from the layers of the snapshot, and memory holds only the keys added and removed since. Writes
@@ -37,6 +43,10 @@ const SWEPT_LEAVES_MAX: usize = if cfg!(test) { 4 } else { 1024 };
 #[derive(Clone, Debug)]
 pub(crate) struct OrderedIndex {
     hasher: KeyspaceHasher,
+    /// The number of a declared index, or 0 for the index in key order.
+    pub(crate) number: u32,
+    /// The number of terms before each key.
+    terms: usize,
     /// The index has exactly the keys with a lower hash. It is complete at [`HASH_SPACE`].
     pub(crate) indexed_below: u32,
     /// The keys in memory. A layer's copy of such a key is always hidden.
@@ -80,9 +90,16 @@ pub(crate) struct Visit<'a> {
 }
 
 impl OrderedIndex {
+    /// Creates the index in key order.
     pub(crate) fn new(hasher: KeyspaceHasher) -> Self {
+        Self::declared(hasher, 0, 0)
+    }
+
+    fn declared(hasher: KeyspaceHasher, number: u32, terms: usize) -> Self {
         Self {
             hasher,
+            number,
+            terms,
             indexed_below: 0,
             added: KeyTree::default(),
             removed: KeyTree::default(),
@@ -106,30 +123,41 @@ impl OrderedIndex {
 
     /// Tracks the creation of a key.
     pub(super) fn insert(&mut self, hash: u32, key: &[u8]) {
-        if let Some(item) = self.item(hash, key) {
-            self.added.insert(item);
+        if self.covers(hash)
+            && let Some(ordered) = ordered_key(key)
+        {
+            self.insert_entry(hash, &ordered);
         }
     }
 
     /// Tracks the deletion of a key.
     pub(super) fn remove(&mut self, hash: u32, key: &[u8]) {
-        let Some(item) = self.item(hash, key) else {
-            return;
-        };
-        // A key added since the last snapshot is not in it, or has a tombstone already.
-        let added = self.added.remove(&item.key);
-        if added.is_none_or(|added| added.epoch != self.epoch) {
-            self.removed.insert(item);
+        if self.covers(hash)
+            && let Some(ordered) = ordered_key(key)
+        {
+            self.remove_entry(hash, &ordered);
         }
     }
 
-    fn item(&self, hash: u32, key: &[u8]) -> Option<Item> {
-        let ordered = (hash < self.indexed_below).then(|| ordered_key(key))??;
-        Some(Item {
-            key: ordered[..].into(),
-            hash,
-            epoch: self.epoch,
-        })
+    /// Whether the build has reached a hash, so that writes must maintain its keys.
+    pub(super) fn covers(&self, hash: u32) -> bool {
+        hash < self.indexed_below
+    }
+
+    fn insert_entry(&mut self, hash: u32, entry: &[u8]) {
+        let (key, epoch) = (entry.into(), self.epoch);
+        self.added.insert(Item { key, hash, epoch });
+    }
+
+    fn remove_entry(&mut self, hash: u32, entry: &[u8]) {
+        let epoch = self.epoch;
+        let key = match self.added.remove(entry) {
+            // A key added since the last snapshot is not in it, or has a tombstone already.
+            Some(added) if added.epoch == epoch => return,
+            Some(added) => added.key,
+            None => entry.into(),
+        };
+        self.removed.insert(Item { key, hash, epoch });
     }
 
     /// Drops all keys from a hash on. The next snapshot must be a full one.
@@ -247,7 +275,7 @@ impl OrderedIndex {
     }
 
     fn decode(&self, ordered: &[u8], key: &mut Vec<u8>) -> Option<KeyHash> {
-        decode_key(ordered, key).map(|()| self.hasher.hash(key))
+        decode_key(key_after_terms(ordered, self.terms)?, key).map(|()| self.hasher.hash(key))
     }
 }
 
