@@ -191,6 +191,10 @@ export const FEED_RANGES_MAX = 32;
 
 /** Longest poll interval of `waitFor`. A leader remembers a waiter for this long. */
 export const WAIT_INTERVAL_MS_MAX = 10_000;
+/** The same for a background wait. Each poll keeps its group from quiescing for ten seconds. */
+export const BACKGROUND_INTERVAL_MS = 300_000;
+/** Takes the place of a hash in a subscription to all keys. */
+export const ANY_HASH: number = HASH_END;
 
 // Limits on how a leader runs commands and proposes entries.
 

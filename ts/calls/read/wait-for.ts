@@ -3,6 +3,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { forgetAborted, onceAborted } from "../../base/flow/abort-signals.ts";
 import { onClockJump } from "../../base/flow/clock-jumps.ts";
 import { pause } from "../../base/flow/deadline.ts";
+import { BACKGROUND_INTERVAL_MS } from "../../base/limits.ts";
 import { type CallSettings, inTurn } from "../call.ts";
 import type { NodeCalls } from "./read-rpc.ts";
 
@@ -23,6 +24,34 @@ export interface WaitPlan<Answer> {
   interval(answer: Answer): number;
   /** Whether the process may exit during the wait. */
   readonly isIdle: boolean;
+  /** Set for a background wait. */
+  readonly scope?: WaitScope;
+  /** Runs after each result that is not accepted. A change meanwhile is not missed. */
+  readonly afterQuery?: (() => Promise<void>) | undefined;
+}
+
+/**
+ * The changes that wake a background wait. In a keyspace of several shards, `"keyspace"` wakes it
+ * after every query, so its `afterQuery` must pause.
+ */
+export type WaitScope = "key" | "keyspace";
+
+/** A wait that relies on notifications, so that it costs nothing while nothing changes. */
+export interface BackgroundWait<Answer>
+  extends Pick<WaitPlan<Answer>, "isAwaited" | "scope" | "afterQuery"> {
+  readonly signal: AbortSignal;
+  /** The milliseconds after which the result may differ without a change. Default: never. */
+  validFor?(answer: Answer): number;
+}
+
+/** The feature level from which leaders keep the subscriptions of background waits. */
+export const BACKGROUND_WAIT_LEVEL = 4;
+/** Spreads the polls of consecutive keyspaces over the interval, by the golden ratio. */
+const PHASE_MS = Math.round(0.618034 * BACKGROUND_INTERVAL_MS);
+
+/** The time to a keyspace's next background poll. All processes share it, to wake the group once. */
+export function backgroundInterval(keyspace: number): number {
+  return BACKGROUND_INTERVAL_MS - ((Date.now() + keyspace * PHASE_MS) % BACKGROUND_INTERVAL_MS);
 }
 
 /** How many waits this process has. */
@@ -38,8 +67,13 @@ export class WaitRound {
   /** Unsubscribes `wake`. Set by the code that subscribed it. */
   unlisten: (() => void) | undefined;
   isWoken = false;
+  readonly scope: WaitScope | undefined;
   private proceed: (() => void) | undefined;
   private timer: NodeJS.Timeout | undefined;
+
+  constructor(scope?: WaitScope) {
+    this.scope = scope;
+  }
 
   readonly wake = (): void => {
     this.isWoken = true;
@@ -70,10 +104,10 @@ export class WaitRound {
  */
 export async function waitFor<Answer>(
   ask: (round: WaitRound) => Promise<Answer>,
-  { call: { signal }, isAwaited, interval, isIdle }: WaitPlan<Answer>,
+  { call: { signal }, isAwaited, interval, isIdle, scope, afterQuery }: WaitPlan<Answer>,
 ): Promise<Answer> {
   for (let changes = 0; ; ) {
-    const round = new WaitRound();
+    const round = new WaitRound(scope);
     const askedAt = performance.now();
     if (signal !== undefined) onceAborted(signal, round.wake);
     const unlisten = onClockJump(round.wake);
@@ -81,6 +115,7 @@ export async function waitFor<Answer>(
     try {
       const answer = await inTurn(() => ask(round));
       if (isAwaited(answer)) return answer;
+      if (afterQuery !== undefined) await afterQuery();
       await round.wait(interval(answer), isIdle);
     } finally {
       waits--;
@@ -99,13 +134,16 @@ const CHANGED_CALL = "changed";
 
 /**
  * Delivers change notifications from leaders (`Subscriptions`) to local waiters. A notification is
- * only a hint to query again: it may be lost or spurious.
+ * only a hint to query again, and may be spurious. A node that has missed one is told to wake all
+ * its waiters.
  */
 export class ChangeNotifications {
   /** This node's id. */
   readonly node: number;
   private readonly calls: NodeCalls;
   private readonly waiting = new Map<string, Set<() => void>>();
+  /** The nodes that have missed a notification, and have yet to be told. */
+  private readonly behind = new Set<number>();
 
   constructor(calls: NodeCalls, node: number) {
     this.calls = calls;
@@ -127,7 +165,23 @@ export class ChangeNotifications {
   notify(node: number, keyspace: string, hashes: readonly number[]): void {
     const message = { type: CHANGED_CALL, keyspace, hashes };
     if (node === this.node) this.hear(message);
-    else this.calls.call(node, message, WAIT_INTERVAL_MS).catch(() => undefined);
+    else this.calls.call(node, message, WAIT_INTERVAL_MS).catch(() => this.catchUp(node));
+  }
+
+  /** Backs off, and gives up once the node's waits have polled anyway. */
+  private async catchUp(node: number, delay = WAIT_INTERVAL_MS): Promise<void> {
+    if (this.behind.has(node) || delay > BACKGROUND_INTERVAL_MS) return;
+    this.behind.add(node);
+    await pause(delay, undefined, true);
+    this.behind.delete(node);
+    // Nodes of 0.4.0 ignore `hasMissed`, but need the other fields.
+    const message = { type: CHANGED_CALL, keyspace: "", hashes: [], hasMissed: true };
+    try {
+      await this.calls.call(node, message, WAIT_INTERVAL_MS);
+    } catch (error) {
+      const isClosed = error instanceof RaftKVError && error.code === "CLOSED";
+      if (!isClosed) void this.catchUp(node, 2 * delay);
+    }
   }
 
   /** Wakes all waiters, when this node closes or a node that may owe notifications is gone. */
@@ -136,10 +190,11 @@ export class ChangeNotifications {
   }
 
   private hear(message: object): void {
-    const { keyspace, hashes } = message as Readonly<Record<string, unknown>>;
+    const { keyspace, hashes, hasMissed } = message as Readonly<Record<string, unknown>>;
     if (typeof keyspace !== "string" || !Array.isArray(hashes)) {
       throw new RaftKVError("INVALID_ARGUMENT", "malformed change notification");
     }
+    if (hasMissed === true) this.wakeAll();
     for (const hash of hashes) {
       for (const wake of this.waiting.get(nameOf(keyspace, hash)) ?? []) wake();
     }

@@ -15,7 +15,14 @@ import {
   mayThrow,
   refuse,
 } from "../../calls/call.ts";
-import { type WaitRound, waitFor } from "../../calls/read/wait-for.ts";
+import {
+  BACKGROUND_WAIT_LEVEL,
+  type BackgroundWait,
+  backgroundInterval,
+  defaultInterval,
+  type WaitRound,
+  waitFor,
+} from "../../calls/read/wait-for.ts";
 import type { PlannedKeyspace } from "../../calls/transactions/plan.ts";
 import { Watch } from "../../calls/watch/watch.ts";
 import {
@@ -149,6 +156,34 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
       });
     } catch (error) {
       return refuse(error);
+    }
+  }
+
+  /** @internal Like `waitFor`, but it hardly polls, and does not keep the process alive. */
+  async waitInBackground(
+    key: K,
+    arg: Query,
+    { signal, validFor, scope = "key", ...plan }: BackgroundWait<QueryRet | undefined>,
+  ): Promise<QueryRet | undefined> {
+    const call = resolveCallOptions({ signal });
+    const interval = (answer: QueryRet | undefined) => {
+      // Leaders of 0.4.0 forget a subscription after ten seconds, and know no scope.
+      const isLasting = this.hasFeatureLevel(BACKGROUND_WAIT_LEVEL);
+      const longest = isLasting ? backgroundInterval(this.find().number) : defaultInterval();
+      return Math.min(longest, validFor?.(answer) ?? longest);
+    };
+    const ask = (round: WaitRound) => this.queryForWait(round, key as Key, arg, call);
+    return this.afterLookup(call, () =>
+      waitFor(ask, { ...plan, call, interval, scope, isIdle: true }),
+    );
+  }
+
+  /** @internal Whether every member supports a level. `false` while the node is not running. */
+  hasFeatureLevel(level: number): boolean {
+    try {
+      return this.endpoint.gateway().core.features.isSupported(level);
+    } catch {
+      return false;
     }
   }
 

@@ -333,6 +333,8 @@ export interface AnswerRead {
   readonly argument: unknown;
   /** The node to notify of the key's next change. */
   readonly waiting?: number;
+  /** Makes that a lasting subscription, to the key or to all keys of the keyspace. */
+  readonly scope?: "key" | "keyspace";
 }
 
 /** Reads a key's stored value without calling the module. */

@@ -14,7 +14,7 @@ import {
 } from "../../../base/codec/index.ts";
 import { previewOf } from "../../../base/codec/preview.ts";
 import { pause } from "../../../base/flow/deadline.ts";
-import { FEED_RANGES_MAX } from "../../../base/limits.ts";
+import { ANY_HASH, FEED_RANGES_MAX, HASH_END } from "../../../base/limits.ts";
 import type { NativeEngine, NativeShardInfo } from "../../../replica/addon/engine-types.ts";
 import { isUnreadable } from "../../../replica/addon/errors.ts";
 import { filterChanges } from "../../../replica/addon/filter-changes.ts";
@@ -334,8 +334,16 @@ function readOne(
   // On a follower, the key may have moved since the range check.
   if (entry === undefined && (shard.isClosed || !shard.owns(hash))) return beingMoved();
   if (read.type === "value") return readValue(entry && shard.unexpired(entry), read);
-  if (read.waiting !== undefined) shard.subscriptions.note(hash, read.waiting);
+  if (read.waiting !== undefined) subscribe(shard, read, read.waiting);
   return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument, false);
+}
+
+function subscribe(shard: ReadShard, { hash, scope }: AnswerRead, node: number): void {
+  const { subscriptions } = shard;
+  subscriptions.note(scope === "keyspace" ? ANY_HASH : hash, node, scope !== undefined);
+  // The keys of other shards may change at any time.
+  const isPartial = scope === "keyspace" && !(shard.owns(0) && shard.owns(HASH_END - 1));
+  if (isPartial) subscriptions.fire(ANY_HASH);
 }
 
 /** Answers at the moment of the key's release, before the next transaction can lock it. */

@@ -1,6 +1,6 @@
 /** The leader's side of `waitFor`: notifies nodes when keys change. */
 import { atTickEnd } from "../../../base/flow/scheduler.ts";
-import { WAIT_INTERVAL_MS_MAX } from "../../../base/limits.ts";
+import { ANY_HASH, BACKGROUND_INTERVAL_MS, WAIT_INTERVAL_MS_MAX } from "../../../base/limits.ts";
 
 /** Keys per shard for which waiting nodes receive change notifications. */
 export const WAITED_KEYS_MAX = 100_000;
@@ -8,8 +8,8 @@ export const WAITED_KEYS_MAX = 100_000;
 /** Tells a node that keys of these hashes may have changed. */
 type Notify = (node: number, hashes: readonly number[]) => void;
 
-/** A key's subscribers, and whether each has subscribed since the last cleanup. */
-type Subscription = Map<number, boolean>;
+/** A key's subscribers, and how many more cleanups each of them survives. */
+type Subscription = Map<number, number>;
 
 /**
  * One-shot subscriptions to a shard's keys. A node subscribes with a query and is notified of the
@@ -26,13 +26,14 @@ export class Subscriptions {
     this.notify = notify;
   }
 
-  /** Subscribes a node to a key's next change. */
-  note(hash: number, node: number): void {
+  /** Subscribes a node to the next change of a key, or with `ANY_HASH` of any key. */
+  note(hash: number, node: number, isLasting = false): void {
     const known = this.byHash.get(hash);
+    const cleanups = isLasting ? BACKGROUND_INTERVAL_MS / WAIT_INTERVAL_MS_MAX : 1;
     if (known !== undefined) {
-      known.set(node, true);
+      known.set(node, Math.max(cleanups, known.get(node) ?? 0));
     } else if (this.byHash.size < WAITED_KEYS_MAX) {
-      this.byHash.set(hash, new Map([[node, true]]));
+      this.byHash.set(hash, new Map([[node, cleanups]]));
       this.timer ??= setInterval(() => this.forgetOld(), WAIT_INTERVAL_MS_MAX).unref();
     }
   }
@@ -45,8 +46,14 @@ export class Subscriptions {
 
   /** Reports a committed change. */
   changed(hash: number): void {
+    if (this.byHash.size === 0) return;
+    this.fire(hash);
+    this.fire(ANY_HASH);
+  }
+
+  /** Notifies the subscribers of one hash. */
+  fire(hash: number): void {
     const { byHash, updates } = this;
-    if (byHash.size === 0) return;
     const subscription = byHash.get(hash);
     if (subscription === undefined) return;
     byHash.delete(hash);
@@ -66,8 +73,8 @@ export class Subscriptions {
   private forgetOld(): void {
     for (const [hash, subscription] of this.byHash) {
       // Each node expires separately, or a popular key would retain every departed client.
-      for (const [node, isRecent] of subscription) {
-        if (isRecent) subscription.set(node, false);
+      for (const [node, cleanups] of subscription) {
+        if (cleanups > 0) subscription.set(node, cleanups - 1);
         else subscription.delete(node);
       }
       if (subscription.size === 0) this.byHash.delete(hash);
