@@ -114,8 +114,10 @@ export type {
   AtomicOperation,
   CallResult,
   CallTypes,
+  NoResults,
   Transaction,
   TransactionKeyspace,
+  WithResult,
 } from "./api/transactions.ts";
 export type { DelayCloseOptions } from "./close-delays.ts";
 export type { MetricsOptions } from "./node-metrics.ts";

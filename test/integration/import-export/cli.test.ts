@@ -170,7 +170,7 @@ test("a killed import is completed by a rerun, which keeps changes made in betwe
 
 test.each([
   ['{"key":{"id":1},"value":1}', "The key is, or contains, a plain object"],
-  [`{"key":"${"k".repeat(1024)}","value":1}`, "limited to 1024 bytes"],
+  [`{"key":"${"k".repeat(2049)}","value":1}`, "limited to 2048 bytes"],
   [`{"key":1,"value":${"[".repeat(600)}${"]".repeat(600)}}`, "nested more than 512 deep"],
 ])("a bad record ends the import after the lines before it: %#", async (bad, message) => {
   const { node, run } = await startNode();

@@ -46,7 +46,7 @@ test("strings, hashes, lists, sets and sorted sets arrive with their TTLs", asyn
     call("PEXPIREAT", "text", String(expiresAt)),
     call("PEXPIREAT", "ranks", String(expiresAt)),
     call("XADD", "events", "*", "name", "value"),
-    call("SET", "k".repeat(2_000), "value"),
+    call("SET", "k".repeat(3_000), "value"),
   ]);
   expect(await run("import", "--from-redis", url)).toMatchObject({
     ...{ code: 3, errors: "" },

@@ -116,15 +116,16 @@ it("lists the longest keys of every type, written before or after the index", as
   const store = await openStore({ dataDir: ":memory:", logger: null });
   onTestFinished(() => store.close());
   const longest: Key[] = [
-    new Uint8Array(1023),
-    "\0".repeat(1023),
-    "\ud800".repeat(341),
-    -(256n ** 1014n - 1n),
-    256n ** 1015n - 1n,
-    Array.from({ length: 1023 }, () => ""),
-    Array.from({ length: 102 }, () => 0n),
-    Array.from({ length: 113 }, () => 0),
-    Array.from({ length: 1023 }, () => []),
+    new Uint8Array(2048),
+    "\0".repeat(2048),
+    "\ud800".repeat(682),
+    -(256n ** 2048n - 1n),
+    256n ** 2048n - 1n,
+    Array.from({ length: 2048 }, () => ""),
+    Array.from({ length: 2048 }, () => 0n),
+    Array.from({ length: 227 }, () => 0),
+    Array.from({ length: 2048 }, () => true),
+    Array.from({ length: 2048 }, () => []),
   ];
   for (const value of ["before", "after"]) {
     for (const key of longest) await store.set(key, value);

@@ -131,7 +131,9 @@ it("rejects invalid arguments without changing anything", async () => {
       async () => store.watch(["k"] as never),
     ],
     INVALID_KEY: [
-      ...[{}, undefined, cyclic, "é".repeat(512)].map((key) => () => store.set(key as Key, 2)),
+      ...[{}, undefined, cyclic, `${"é".repeat(1024)}x`].map(
+        (key) => () => store.set(key as Key, 2),
+      ),
       () => store.getMany(new Array(1)),
     ],
     DATA_CLONE: [() => store.set("k", () => 2)],
@@ -141,7 +143,7 @@ it("rejects invalid arguments without changing anything", async () => {
     for (const call of list) await expect(call(), String(call)).rejects.toMatchObject({ code });
   }
   expect([await store.get("k"), await store.ttl("k")]).toEqual([1, Infinity]);
-  await store.set("x".repeat(1023), 1);
+  await store.set("x".repeat(2048), 1);
 });
 
 it("stores plain values, and validates commands from operators", async () => {

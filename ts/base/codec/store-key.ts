@@ -2,11 +2,8 @@
 import { RaftKVError } from "../errors.ts";
 import type { Key } from "./key.ts";
 
-/**
- * Lower than a keyspace's limit, so that every stored key fits a 2 KiB entry of an ordered index
- * even if each byte needs escaping.
- */
-const KEY_BYTES_MAX = 1024;
+/** The limit of Deno KV. No part counts for more here than it does there. */
+const KEY_BYTES_MAX = 2048;
 const NUMBER_BYTES = 8;
 
 /** Rejects a key that is too long to store. The keyspace checks its type. @throws `INVALID_KEY` */
@@ -18,18 +15,19 @@ export function checkKeySize(key: Key): void {
   throw new RaftKVError("INVALID_KEY", message, { outcome: "not applied" });
 }
 
-/** Stops once the budget is spent, so it also ends for an array that contains itself. */
+/** An element adds a byte. Stops once the budget is spent, so an array may contain itself. */
 function remainingAfter(part: unknown, budget: number): number {
-  let remaining = budget - 1;
-  if (!Array.isArray(part)) return remaining - byteLength(part);
+  if (!Array.isArray(part)) return budget - byteLength(part);
+  let remaining = budget;
   for (let at = 0; at < part.length && remaining >= 0; at++) {
-    remaining = remainingAfter(part[at], remaining);
+    remaining = remainingAfter(part[at], remaining - 1);
   }
   return remaining;
 }
 
 function byteLength(part: unknown): number {
   if (typeof part === "string") return Buffer.byteLength(part);
-  if (typeof part === "bigint") return NUMBER_BYTES + Math.ceil(part.toString(16).length / 2);
+  if (typeof part === "bigint") return part.toString(16).length >> 1;
+  if (typeof part === "boolean") return 0;
   return ArrayBuffer.isView(part) ? part.byteLength : NUMBER_BYTES;
 }

@@ -58,7 +58,7 @@ import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 import { NamedKeyspace } from "./named-keyspace.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";
-import { AtomicOperation, Transaction } from "./transactions.ts";
+import { AtomicOperation, type NoResults, Transaction } from "./transactions.ts";
 
 /** Schedules are few, and small. */
 const ONE_SHARD = { maxShards: 1 };
@@ -400,6 +400,8 @@ export class RaftKVFunctions {
   /**
    * Starts a one-shot transaction: commands and queries on any keys of any keyspaces, which take
    * effect together or not at all. Prefer it to `transaction` if no call depends on another's result.
+   * A chain of calls has a tuple of results. In a loop they are `unknown`, unless you name their
+   * type, as in `atomic<number[]>()`.
    *
    * @returns An operation to add calls to. Nothing happens until its `commit`.
    * @example
@@ -410,7 +412,7 @@ export class RaftKVFunctions {
    *   .commit({ id: "order-17" });
    * ```
    */
-  atomic(): AtomicOperation {
+  atomic<Results extends unknown[] = NoResults>(): AtomicOperation<NoInfer<Results>> {
     checkArguments(arguments, {
       usage: "RaftKV.atomic()",
       count: 0,

@@ -16,7 +16,7 @@ import {
   resolveTransactionOptions,
   type TransactionOptions,
 } from "../../config/options/call-options.ts";
-import type { RetOf } from "../../config/options/define-value.ts";
+import type { ResultOf } from "../../config/options/define-value.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 
@@ -36,9 +36,22 @@ export type CallResult<Space, Kind extends "command" | "query", Arg> = Space ext
   readonly "~functions"?: infer Functions;
 }
   ? Functions extends { readonly [It in Kind]: infer Named }
-    ? RetOf<Named[(Arg extends string ? Arg : keyof Arg) & keyof Named]>
+    ? ResultOf<Named, Arg>
     : CallTypes<Space>[`${Kind}Result`]
   : CallTypes<Space>[`${Kind}Result`];
+
+/**
+ * The results of an operation that has just been started. A variable of its type also accepts the
+ * longer operations, so it can be extended in a loop.
+ */
+export type NoResults = unknown[] & { readonly "~none"?: true };
+
+/** The results after one more call: a longer tuple in a chain, otherwise a list. */
+export type WithResult<Results extends unknown[], Result> = "~none" extends keyof Results
+  ? [Result]
+  : number extends Results["length"]
+    ? (Results[number] | Result)[]
+    : [...Results, Result];
 
 /** @internal A node's transactions, as the API sees them. */
 export interface TransactionHost extends TransactionPorts {
@@ -51,7 +64,7 @@ export interface TransactionHost extends TransactionPorts {
  * Commands and queries that take effect together or not at all. Create one with `RaftKV.atomic()`.
  * `command` and `query` add to this operation and return it.
  */
-export class AtomicOperation<Results extends unknown[] = []> {
+export class AtomicOperation<Results extends unknown[] = NoResults> {
   private readonly host: TransactionHost;
   private readonly calls: (CapturedCall | (() => CapturedCall))[] = [];
   /** The first invalid call. It is reported by `commit`, so that a chain fails in one place. */
@@ -78,7 +91,7 @@ export class AtomicOperation<Results extends unknown[] = []> {
     keyspace: Space,
     key: CallTypes<Space>["key"],
     arg: Arg,
-  ): AtomicOperation<[...Results, CallResult<Space, "command", Arg>]> {
+  ): AtomicOperation<WithResult<Results, CallResult<Space, "command", Arg>>> {
     return this.add(keyspace, key, true, arg);
   }
 
@@ -94,7 +107,7 @@ export class AtomicOperation<Results extends unknown[] = []> {
     keyspace: Space,
     key: CallTypes<Space>["key"],
     arg: Arg,
-  ): AtomicOperation<[...Results, CallResult<Space, "query", Arg> | undefined]> {
+  ): AtomicOperation<WithResult<Results, CallResult<Space, "query", Arg> | undefined>> {
     return this.add(keyspace, key, false, arg);
   }
 

@@ -4,8 +4,10 @@ import { invalidOption } from "../../base/validation.ts";
 import {
   type AtomicOperation,
   type Key,
+  type NoResults,
   RaftKVError,
   type TransactionOptions,
+  type WithResult,
 } from "../../node/core-api.ts";
 import type { JobOptions } from "../queue/job.ts";
 import type { Queue } from "../queue/queue.ts";
@@ -39,7 +41,7 @@ export interface StoreIncrementOptions extends StoreTtlOptions {
  * Each method appends a step and returns this same object. The steps on a key run in order, so each
  * sees the earlier ones. An invalid argument makes `commit` reject.
  */
-export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = []> {
+export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = NoResults> {
   private readonly keyspace: StoreKeyspace;
   private readonly lifecycle: StoreLifecycle;
   private readonly operation: AtomicOperation<unknown[]>;
@@ -62,7 +64,10 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
    * @param key - The key to check.
    * @param expected - A deeply equal value, or `undefined` to require that the key does not exist.
    */
-  check(key: Key, expected: Value | undefined): StoreAtomicOperation<Value, [...Results, true]> {
+  check(
+    key: Key,
+    expected: Value | undefined,
+  ): StoreAtomicOperation<Value, WithResult<Results, true>> {
     const count = arguments.length;
     return this.append(key, () => {
       // A forgotten argument must not turn into a check for absence.
@@ -77,7 +82,9 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
    *
    * @param key - The key to read.
    */
-  get<T extends Value = Value>(key: Key): StoreAtomicOperation<Value, [...Results, T | undefined]> {
+  get<T extends Value = Value>(
+    key: Key,
+  ): StoreAtomicOperation<Value, WithResult<Results, T | undefined>> {
     this.operation.query(this.keyspace, key, "get");
     return this as never;
   }
@@ -93,7 +100,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
     key: Key,
     value: Value,
     options?: StoreTtlOptions,
-  ): StoreAtomicOperation<Value, [...Results, true]> {
+  ): StoreAtomicOperation<Value, WithResult<Results, true>> {
     return this.append(key, () => withOptions({ type: "set", value }, options));
   }
 
@@ -108,7 +115,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
     key: Key,
     amount?: number,
     options?: StoreIncrementOptions,
-  ): StoreAtomicOperation<Value, [...Results, number]>;
+  ): StoreAtomicOperation<Value, WithResult<Results, number>>;
   /**
    * Adds to a bigint. A missing key counts as `0n`. The step's result is the new value.
    *
@@ -120,7 +127,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
     key: Key,
     amount: bigint,
     options?: StoreIncrementOptions,
-  ): StoreAtomicOperation<Value, [...Results, bigint]>;
+  ): StoreAtomicOperation<Value, WithResult<Results, bigint>>;
   increment(key: Key, amount: number | bigint = 1, options?: StoreIncrementOptions): unknown {
     const known = ["ttl", "min", "max"];
     return this.append(key, () => withOptions({ type: "increment", amount }, options, known));
@@ -131,7 +138,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
    *
    * @param key - The key to delete.
    */
-  delete(key: Key): StoreAtomicOperation<Value, [...Results, boolean]> {
+  delete(key: Key): StoreAtomicOperation<Value, WithResult<Results, boolean>> {
     const given = arguments;
     return this.append(key, () => deleteCommand(given));
   }
@@ -142,7 +149,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
    * @param key - The key to update.
    * @param ttl - Milliseconds from now, or `Infinity` to clear the TTL.
    */
-  expire(key: Key, ttl: number): StoreAtomicOperation<Value, [...Results, boolean]> {
+  expire(key: Key, ttl: number): StoreAtomicOperation<Value, WithResult<Results, boolean>> {
     return this.append(key, () => ({ type: "expire", ttl }));
   }
 
@@ -157,7 +164,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = [
     queue: Queue<Data>,
     data: NoInfer<Data>,
     options?: JobOptions,
-  ): StoreAtomicOperation<Value, [...Results, string]>;
+  ): StoreAtomicOperation<Value, WithResult<Results, string>>;
   enqueue(...args: unknown[]): unknown {
     try {
       this.operation.commandPerCommit(enqueueCommands(args));

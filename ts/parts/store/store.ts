@@ -12,6 +12,7 @@ import type {
   ListEntry,
   ListOptions,
   ListPage,
+  NoResults,
   RaftKVFunctions,
   Transaction,
   TransactionOptions,
@@ -324,7 +325,7 @@ export class Store<Value = unknown> implements AsyncDisposable {
    *   .commit();
    * ```
    */
-  atomic<Results extends unknown[] = []>(
+  atomic<Results extends unknown[] = NoResults>(
     operation?: AtomicOperation<Results>,
   ): StoreAtomicOperation<Value, Results> {
     if (operation !== undefined && typeof operation?.invalidate !== "function") {
