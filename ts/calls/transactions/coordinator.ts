@@ -341,7 +341,7 @@ export class Coordinator implements Committer {
       }
       if (reply?.type === "badStamp") throw callError("SESSION_EXPIRED", "unknown", target);
       this.checkInDoubt(keys);
-      await limit.backOff("unavailable", "unknown");
+      await limit.backOff(reply?.type === "busy" ? "overloaded" : "unavailable", "unknown");
     }
   }
 
@@ -393,6 +393,8 @@ export class Coordinator implements Committer {
         for (const [at, operation] of reply.culprits ?? []) keys[at]?.blame(operation);
         distribute(reply, keys);
         return reply.reason;
+      case "busy":
+        return "overloaded";
       case "badStamp":
         this.client.stamps.adopt(reply.current);
         return "unavailable";

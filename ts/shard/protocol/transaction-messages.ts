@@ -136,7 +136,7 @@ export interface DraftReply {
  */
 export type RetryReason = "outdated" | "locked" | "moved" | "overloaded";
 
-/** The reply to a request. Replies to `decide` are final, except the last three. */
+/** The reply to a request. Replies to `decide` are final, except the last four. */
 export type TransactionReply =
   | {
       readonly type: "done";
@@ -176,9 +176,12 @@ export type TransactionReply =
   | { readonly type: "badStamp"; readonly current: number }
   /** This copy had no effect, because it reached neither the leader nor the owner. */
   | { readonly type: "elsewhere"; readonly leader: number }
+  /** This copy had no effect, because there was no room for it on its way to the leader. */
+  | { readonly type: "busy" }
   /** The request may have taken effect. */
   | { readonly type: "unknown" };
 
+export const BUSY: TransactionReply = { type: "busy" };
 export const DONE: TransactionReply = { type: "done" };
 export const ELSEWHERE: TransactionReply = { type: "elsewhere", leader: 0 };
 export const QUEUED: TransactionReply = { type: "queued" };
