@@ -1,9 +1,10 @@
 /** The queue routes, their access levels and the queue metrics. */
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { DATA_PATHS } from "../../../ts/admin/dashboard/types.ts";
-import type { JobsView } from "../../../ts/admin/queues/types.ts";
+import type { JobsView, JobView } from "../../../ts/admin/queues/types.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
+import { JobEditor } from "../../../ts/parts/queue/edits.ts";
 import { waitForView } from "../dashboard/support/stream.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { mapModule } from "../node/support/modules.ts";
@@ -32,6 +33,46 @@ function waitForMetric(node: RaftKVNode, line: string): Promise<string> {
 }
 
 describe("routes", () => {
+  test.each([3, 3_000])("edit one of %d jobs only as it was seen", async (count) => {
+    const node = await openNode(ADMIN);
+    const queue = await openQueue("mail", { kv: node.kv });
+    // The last of many jobs is in the archive.
+    const data = "x".repeat(1_000);
+    await queue.addMany(Array.from({ length: count }, (_, at) => ({ id: `job-${at}`, data })));
+    const id = `job-${count - 1}`;
+    const { addedAt } = await call<JobView>(node, "queue/job", { id });
+    const edit = (action: string, seen: object) => call(node, `queue/${action}`, { id, ...seen });
+    for (const action of ["remove", "cancel"]) {
+      expect(await edit(action, { state: "dead", addedAt })).toEqual({ changed: 0 });
+      const earlier = new Date(0).toJSON();
+      expect(await edit(action, { state: "waiting", addedAt: earlier })).toEqual({ changed: 0 });
+    }
+    expect(await edit("cancel", { state: "waiting", addedAt })).toEqual({ changed: 1 });
+    expect(await edit("retry", { state: "dead", addedAt })).toEqual({ changed: 1 });
+
+    // The job fails between the route's lookup and its edit.
+    const { edit: original } = JobEditor.prototype;
+    const race = vi.spyOn(JobEditor.prototype, "edit");
+    race.mockImplementationOnce(async function (this: JobEditor, ...args) {
+      race.mockRestore();
+      await queue.cancel(id);
+      return original.apply(this, args);
+    });
+    expect(await edit("remove", { state: "waiting" })).toEqual({ changed: 0 });
+    expect(await edit("remove", { state: "dead" })).toEqual({ changed: 1 });
+    const refused = await post(node, "/v1/queue/remove", { keyspace: "mail", id, state: "gone" });
+    expect([refused.status, refused.text]).toEqual([400, expect.stringContaining("state must be")]);
+  });
+
+  test("monitoring does not count its own reads as queries", async () => {
+    const node = await openNode(ADMIN);
+    await queueWithDeadJobs(node, 1);
+    const { calls } = await node.fleet.admin.status();
+    await waitForMetric(node, 'raftkv_queue_jobs{keyspace="mail",state="dead"} 1');
+    await waitForView(node.fleet.adminAddress!, ({ queues }) => queues[0]?.perSecond !== undefined);
+    expect((await node.fleet.admin.status()).calls?.queries).toBe(calls?.queries);
+  });
+
   test("manage a queue through a node that has not opened it", async () => {
     const { nodes } = await startCluster(2, ADMIN);
     await waitForActiveNodes(nodes, 2);

@@ -6,7 +6,7 @@ import { READ_TOKEN, TOKEN } from "../admin/support/requests.ts";
 import { startRaftKv } from "../cli/support.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { eventually } from "../node/support/waiting.ts";
-import { overflowOf, textsOf, useChromium, waitForText } from "./support/chromium.ts";
+import { overflowOf, screenshot, textsOf, useChromium, waitForText } from "./support/chromium.ts";
 
 const QUEUE = "#/keyspaces/mail/queue";
 const open = useChromium();
@@ -80,6 +80,68 @@ test("retries, removes, pauses and resumes through `raft-kv dashboard`", async (
   expect(errors).toEqual([]);
   child.kill("SIGINT");
   await ended;
+});
+
+test("an action applies only to the job and state that the operator saw", async () => {
+  const node = await openNode();
+  const queue = await queueWithDeadJobs(node, 6);
+  const { url } = await node.fleet.dashboard({ port: 0, data: true });
+  const { page, errors } = await open(url + QUEUE);
+  const button = (name: string) => page.getByRole("button", { name, exact: true });
+  const stateOf = async (id: string) => (await queue.get(id))?.state;
+  page.on("dialog", (dialog) => void dialog.accept());
+
+  // A second click at the same place, once the first has taken effect.
+  const { x, y } = (await button("Retry job job-0").boundingBox())!;
+  await page.mouse.click(x + 5, y + 5);
+  await waitForText(page, "#queue-result", /^Requeued job job-0/);
+  await waitForText(page, "#queue-dead", /^5$/);
+  await page.mouse.click(x + 5, y + 5);
+  expect(await button("Retry job job-0").boundingBox()).toMatchObject({ x, y });
+  await screenshot(page, "retried");
+
+  // Another process retries the job while the request is on its way.
+  await page.route("**/queue/remove", (route) => queue.retry("job-1").then(() => route.continue()));
+  await button("Remove job job-1").click();
+  await waitForText(page, "#queue-result", /^Nothing was changed: job job-1 .* no longer failed/);
+  expect([await stateOf("job-1"), (await queue.counts()).dead]).toEqual(["waiting", 4]);
+
+  // A job that fails again can be acted on without Refresh.
+  const worker = queue.work(() => Promise.reject(new Error("failed again")));
+  await waitForText(page, "#jobs tbody tr:not(.spent)", /^job-0\s.*failed again/);
+  await waitForText(page, "#jobs-status", /^Page 1: 6 failed jobs\.$/);
+  await worker.close();
+
+  // An action that is confirmed during another runs after it.
+  let resolve = () => {};
+  const isConfirmed = new Promise<void>((it) => (resolve = it));
+  await page.route("**/queue/retry", (route) => isConfirmed.then(() => route.continue()));
+  await button("Retry job job-2").click();
+  await button("Remove all failed").click();
+  resolve();
+  await waitForText(page, "#queue-result", /^Removed 5 jobs/);
+  expect(await queue.counts()).toMatchObject({ waiting: 1, dead: 0 });
+  expect(errors).toEqual([]);
+});
+
+test("the state and page of the job list survive a reload and the Back button", async () => {
+  const node = await openNode();
+  const queue = await openQueue("mail", { kv: node.kv });
+  await queue.addMany(Array.from({ length: 60 }, (_, data) => ({ data })));
+  const { url } = await node.fleet.dashboard({ port: 0, data: true });
+  const { page, errors } = await open(url + QUEUE);
+  await page.click("#job-state >> text=Waiting");
+  await page.click("#jobs-next");
+  await waitForText(page, "#jobs-status", /^Page 2: 10 waiting jobs/);
+  await page.reload();
+  await waitForText(page, "#jobs-status", /^Page 2: 10 waiting jobs/);
+  await page.click("#overview-link");
+  await page.goBack();
+  await waitForText(page, "#jobs-status", /^Page 2: 10 waiting jobs/);
+  expect(await page.isChecked("#job-state [value=waiting]")).toBe(true);
+  await page.click("#jobs-previous");
+  await waitForText(page, "#jobs-status", /^Page 1: 50 waiting jobs/);
+  expect(errors).toEqual([]);
 });
 
 test("shows a job's error and data as text, also on a phone", async () => {

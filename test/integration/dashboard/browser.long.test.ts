@@ -6,12 +6,13 @@ import { describe, expect, test } from "vitest";
 import { escapeControls } from "../../../ts/base/escape.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { ODD_KEYSPACES, ODD_NAMES } from "../admin/support/odd-names.ts";
+import { generatedAuthorization } from "../admin/support/requests.ts";
 import { newClient, openCounts, startMembers } from "../clients/members.ts";
 import { mapModule } from "../node/support/modules.ts";
 import { newNode, openNode, QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { sumModule } from "../node/support/placement.ts";
 import { eventually } from "../node/support/waiting.ts";
-import { overflowOf, textsOf, useChromium, waitForText } from "./support/chromium.ts";
+import { overflowOf, screenshot, textsOf, useChromium, waitForText } from "./support/chromium.ts";
 
 const TOKEN = "a-token-that-is-long-enough";
 const PHONE = 390;
@@ -168,6 +169,9 @@ describe("in Chromium", () => {
     await node.kv.setKeyspacePolicy("other", { maxShards: 1, maxKeysPerShard: 1 });
     for (const key of [1, 2]) await node.kv.command("other", key, { set: key });
     await waitForText(page, "#busy-shards", /^other_0 stays as it is: .*maxShards \(1\)\.$/);
+    // The size is in bytes under any policy.
+    await waitForText(page, ".charts tbody", /^other_0\s+100 %\s+2\s+[1-9][\d,]* (Ki)?B\s/);
+    await screenshot(page, "busy-shard");
     expect(errors).toEqual([]);
   });
 
@@ -266,6 +270,35 @@ describe("in Chromium", () => {
     await node.fleet.activate("other-zone");
     await waitForText(page, "#connection", /^Live$/);
     await waitForText(page, "#zones", /other-zone/);
+  });
+
+  test("says that a token was refused, and accepts one as people paste it", async () => {
+    const token = "a+token/that-is-long-enough=";
+    const node = await openNode({ admin: { port: 0, token } });
+    const url = `http://${node.fleet.adminAddress}/dashboard`;
+    const { page } = await open(`${url}#token=not-the-token-of-it`);
+    const give = async (text: string) => {
+      await page.fill("#token-text", text);
+      await page.press("#token-text", "Enter");
+    };
+    await waitForText(page, "#token-problem", /^This token was refused/);
+    await give("“a tökén — with ☃”");
+    await page.reload();
+    await waitForText(page, "#token-problem", /^This token was refused/);
+    await screenshot(page, "token-refused");
+    await give(` “${token}”\u200b`);
+    await waitForText(page, "#connection", /^Live$/);
+    await waitForText((await open(`${url}#token=${token}`)).page, "#connection", /^Live$/);
+  });
+
+  test("asks for the token that an admin server has generated", async () => {
+    const address = (await openNode({ admin: { port: 0 } })).fleet.adminAddress!;
+    const { page } = await open(`http://${address}/dashboard`);
+    await waitForText(page, "#token", /requires a token[\s\S]*\.raft-kv/);
+    expect(await page.textContent("#token-problem")).toBe("");
+    await page.fill("#token-text", generatedAuthorization(address).authorization!.split(" ")[1]!);
+    await page.press("#token-text", "Enter");
+    await waitForText(page, "#health", /^healthy/);
   });
 
   test("it fits a phone, has both themes, and works with the keyboard", async () => {

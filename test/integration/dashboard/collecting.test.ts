@@ -186,6 +186,14 @@ describe("event log", () => {
     expect(second.all).toEqual([{ number: 1, at: 2, kind: "split", text: did.text }]);
   });
 
+  test("keeps a failure's event through the leader changes that it causes", () => {
+    const happenings = new EventLog();
+    happenings.add({ at: 1, kind: "nodeUnreachable", text: "a is unreachable", about: "a" });
+    for (let at = 0; at < 3 * DASHBOARD_EVENTS_MAX; at++) happenings.add(leader(at, `${at}`));
+    expect(happenings.all).toHaveLength(DASHBOARD_EVENTS_MAX);
+    expect(happenings.all[0]?.kind).toBe("nodeUnreachable");
+  });
+
   test("keeps the latest events", () => {
     const happenings = new EventLog();
     const count = DASHBOARD_EVENTS_MAX + 5;

@@ -16,13 +16,19 @@ import {
   withHosts,
 } from "../../../ts/admin/dashboard/page/format.ts";
 import { healthOf, problemsOf, warningsOf } from "../../../ts/admin/dashboard/page/health.ts";
+import { JOB_ROWS_MAX, JobRows, SETTLE_MS } from "../../../ts/admin/dashboard/page/job-rows.ts";
 import { Model } from "../../../ts/admin/dashboard/page/model.ts";
 import { segmentsOf } from "../../../ts/admin/dashboard/page/segments.ts";
 import { slicesOf } from "../../../ts/admin/dashboard/page/slices.ts";
 import { spanOf } from "../../../ts/admin/dashboard/page/span.ts";
 import { SseParser } from "../../../ts/admin/dashboard/page/sse-parser.ts";
 import { RecentRates } from "../../../ts/admin/dashboard/rates.ts";
-import { HASHES, type Sample, type View } from "../../../ts/admin/dashboard/types.ts";
+import {
+  HASHES,
+  type ListedJob,
+  type Sample,
+  type View,
+} from "../../../ts/admin/dashboard/types.ts";
 import { SplitMergePolicy, type SplitMergePolicyInput } from "../../../ts/base/policy.ts";
 
 const rates = new RecentRates().get();
@@ -222,4 +228,19 @@ test("reports each problem once, and does not count moving groups", () => {
   const open: View = { ...viewAt(1), warnings: ["the port is open"] };
   expect(warningsOf(open)).toEqual(["Warning: the port is open."]);
   expect([warningsOf(viewAt(1)), healthOf(open).level]).toEqual([[], "good"]);
+});
+
+test("job rows keep their place, and one that was acted on returns only after a pause", () => {
+  const jobs = (...ids: unknown[]) => ids.map((id) => ({ id: String(id) }) as ListedJob);
+  const rows = new JobRows();
+  const shown = () => rows.all.map(({ job, isSpent }) => (isSpent ? `(${job.id})` : job.id)).join();
+  rows.update(jobs("a", "b", "c"), 0);
+  rows.begin(jobs("a")[0]!);
+  rows.finish("a", 100);
+  rows.update(jobs("d", "c", "a"), 200);
+  expect([shown(), rows.isSettling]).toEqual(["(a),(b),c,d", true]);
+  rows.update(jobs("d", "c", "a"), 100 + SETTLE_MS);
+  expect([shown(), rows.isSettling]).toEqual(["a,(b),c,d", false]);
+  rows.update(jobs(...Array(2 * JOB_ROWS_MAX).keys()), 10_000);
+  expect(rows.all).toHaveLength(JOB_ROWS_MAX);
 });

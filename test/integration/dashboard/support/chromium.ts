@@ -85,3 +85,9 @@ export function overflowOf(page: Page): Promise<[number, number]> {
     document.documentElement.scrollHeight - innerHeight,
   ]`);
 }
+
+/** Saves a picture of the page, if `RAFT_KV_TEST_SCREENSHOTS` names a folder. */
+export async function screenshot(page: Page, name: string): Promise<void> {
+  const folder = process.env.RAFT_KV_TEST_SCREENSHOTS;
+  if (folder) await page.screenshot({ path: join(folder, `${name}.png`) });
+}
