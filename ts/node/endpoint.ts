@@ -5,7 +5,7 @@ import type { RaftKVEventEmitter } from "../config/logging/events.ts";
 import type { NodeSettings } from "../config/options/node-options.ts";
 import { CloseDelays } from "./close-delays.ts";
 import type { Gateway } from "./keyspaces/local-keyspaces.ts";
-import type { CallTrace } from "./traces.ts";
+import type { CallTrace, CallTraces, TracedSettings } from "./traces.ts";
 
 /** The object behind `RaftKV` and its handles: a `NodeLifecycle` or a `ClientConnection`. */
 export abstract class Endpoint {
@@ -32,14 +32,28 @@ export abstract class Endpoint {
   }
 
   /** Creates a call's trace. */
-  trace(target: CallTarget, key: unknown, argument: unknown): CallTrace {
+  trace(operation: string, target: CallTarget, key?: unknown, argument?: unknown): CallTrace {
     const node = this.gatewayIfAny()?.core.nodeName;
     return {
+      operation,
       ...(node === undefined ? {} : { node }),
       ...target,
       ...(this.settings.traceArguments ? { key, argument } : {}),
       attempts: 1,
     };
+  }
+
+  /** Makes a call, in a span if there are subscribers. Hot paths check for those themselves. */
+  traced<T, Settings extends TracedSettings>(
+    traces: CallTraces,
+    operation: string,
+    target: CallTarget,
+    call: Settings,
+    make: (call: Settings) => Promise<T>,
+  ): Promise<T> {
+    return traces.hasSubscribers
+      ? traces.run(this.trace(operation, target), call, make)
+      : make(call);
   }
 
   /** Whether the local directory has this keyspace. */

@@ -1,18 +1,19 @@
 /**
- * The `node:diagnostics_channel` tracing channels `raft-kv:command` and `raft-kv:query`. A call
- * publishes `start` and `end` synchronously, then `error` (on failure), `asyncStart` and `asyncEnd`
+ * The `node:diagnostics_channel` tracing channels: `raft-kv:command` for calls that may write,
+ * transactions included, and `raft-kv:query` for those that only read. A call publishes `start` and `end` synchronously, then `error` (on failure), `asyncStart` and `asyncEnd`
  * when it settles. Without subscribers, the only cost is checking for them.
  */
 import { tracingChannel } from "node:diagnostics_channel";
 import { RaftKVError } from "../base/errors.ts";
-import type { CallSettings } from "../calls/call.ts";
 import { redactError } from "../config/logging/redaction.ts";
 
 /** The message published for a call. All five channels receive the same object. */
 export interface CallTrace {
+  /** The method that was called, such as `command`, `query`, `list` or `transaction`. */
+  readonly operation: string;
   /** The name of the calling node, if it is active. */
   readonly node?: string;
-  /** Set for calls on a key. */
+  /** Set for calls on one keyspace. */
   readonly keyspace?: string;
   /** Set for calls on a consensus group. */
   readonly group?: string;
@@ -20,7 +21,7 @@ export interface CallTrace {
   readonly key?: unknown;
   /** Only with the option `traceArguments`. */
   readonly argument?: unknown;
-  /** Attempts so far. Exceeds 1 after a missing leader, a missing reply or a moved key. */
+  /** Attempts so far. Exceeds 1 after a missing leader, a missing reply, a moved key or a conflict. */
   attempts: number;
   /** Set when the call settles: "ok", or the error's `outcome`. */
   outcome?: "ok" | "not applied" | "unknown";
@@ -31,8 +32,15 @@ export interface CallTrace {
   error?: unknown;
 }
 
+/** What tracing adds to, and reads from, a call's settings. */
+export interface TracedSettings {
+  readonly trace?: { attempts: number } | undefined;
+  /** Recognizes an error that the caller turns into a result. */
+  readonly isFailedCheck?: ((error: unknown) => boolean) | undefined;
+}
+
 /** A tracing channel of calls. */
-class CallTraces {
+export class CallTraces {
   private readonly channel;
 
   constructor(name: string) {
@@ -52,10 +60,10 @@ class CallTraces {
   }
 
   /** Runs and traces a call. The settings carry the trace so that attempts are counted. */
-  run<T>(
+  run<T, Settings extends TracedSettings>(
     trace: CallTrace,
-    call: CallSettings,
-    make: (call: CallSettings) => Promise<T>,
+    call: Settings,
+    make: (call: Settings) => Promise<T>,
   ): Promise<T> {
     const { start, end, asyncStart, asyncEnd, error } = this.channel;
     const settled = () => {
@@ -78,9 +86,11 @@ class CallTraces {
         return value;
       },
       (reason) => {
-        trace.error = "argument" in trace ? reason : redactError(reason);
         trace.outcome = (reason instanceof RaftKVError && reason.outcome) || "not applied";
-        error.publish(trace);
+        if (!call.isFailedCheck?.(reason)) {
+          trace.error = "argument" in trace ? reason : redactError(reason);
+          error.publish(trace);
+        }
         settled();
         throw reason;
       },
@@ -88,8 +98,8 @@ class CallTraces {
   }
 }
 
-/** Traces commands on keys and groups. */
+/** Traces calls that may write. */
 export const COMMAND_TRACES: CallTraces = new CallTraces("raft-kv:command");
 
-/** Traces queries on keys and groups. */
+/** Traces calls that only read. */
 export const QUERY_TRACES: CallTraces = new CallTraces("raft-kv:query");

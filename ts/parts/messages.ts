@@ -113,9 +113,11 @@ export class Messages {
 
   /** Publishes a message, and resolves once it is committed. */
   publish(topic: string, content: Uint8Array): Promise<void> {
-    return new Promise((resolve, reject) => {
-      this.enqueue(topic, content, (error) => (error === undefined ? resolve() : reject(error)));
-    });
+    const send = () =>
+      new Promise<void>((resolve, reject) => {
+        this.enqueue(topic, content, (error) => (error === undefined ? resolve() : reject(error)));
+      });
+    return this.keyspace.traceWrite("publish", send);
   }
 
   /** Ends the watch, and waits for the messages published so far. */

@@ -132,8 +132,8 @@ test("without a quorum, shards have no leader and their figures are unknown", as
 test("the first viewer sees earlier failures, and why each leader has moved", async () => {
   const { members, cli } = await startServers();
   const [serving, second, third] = members;
-  await cli("transfer-leader", "store_0", third.node);
-  await cli("transfer-leader", "store_0", second.node);
+  await cli("transfer-leader", "--yes", "store_0", third.node);
+  await cli("transfer-leader", "--yes", "store_0", second.node);
   await kill(second);
   const link = linkTo(serving);
   await eventually("the failover", async () => {

@@ -51,8 +51,8 @@ it("a call is traced from start to end without its key or value", async () => {
   expect(await kv.command("kv", "secret", { set: "hidden" })).toBe("ok");
   expect(await kv.query("kv", "secret", "get")).toBe("hidden");
   const node = await fleet.nodeName();
-  const begun = { node, keyspace: "kv", attempts: 1 };
-  for (const published of [commands, queries]) {
+  for (const [operation, published] of Object.entries({ command: commands, query: queries })) {
+    const begun = { operation, node, keyspace: "kv", attempts: 1 };
     expect(published.map(({ step }) => step)).toEqual(["start", "end", "asyncStart", "asyncEnd"]);
     expect(published.map((message) => message.as)).toEqual([
       ...[begun, begun],

@@ -59,7 +59,7 @@ import type { LocalKeyspace } from "../keyspaces/local-keyspace.ts";
 import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import { continueAfter, keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
 import type { NodeLifecycle } from "../lifecycle.ts";
-import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
+import { type CallTrace, type CallTraces, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts, holdWrites } from "../wiring/feed-ports.ts";
 
 /** The node or client that the API acts on. */
@@ -98,7 +98,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     try {
       const call = options === undefined ? DEFAULT_CALL : resolveCommandOptions(options);
       if (!COMMAND_TRACES.hasSubscribers) return this.sendInOrder(key, arg, call);
-      return COMMAND_TRACES.run(this.trace(key, arg), call, (it) => this.sendInOrder(key, arg, it));
+      return COMMAND_TRACES.run(this.trace("command", key, arg), call, (it) =>
+        this.sendInOrder(key, arg, it),
+      );
     } catch (error) {
       return this.endpoint.refuseCommand(error);
     }
@@ -117,7 +119,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     try {
       const call: CallSettings = options === undefined ? DEFAULT_CALL : resolveCallOptions(options);
       if (!QUERY_TRACES.hasSubscribers) return this.sendQuery(key, arg, call);
-      return QUERY_TRACES.run(this.trace(key, arg), call, (it) => this.sendQuery(key, arg, it));
+      return QUERY_TRACES.run(this.trace("query", key, arg), call, (it) =>
+        this.sendQuery(key, arg, it),
+      );
     } catch (error) {
       return this.endpoint.refuseQuery(error);
     }
@@ -196,7 +200,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     const ask = (it: CallSettings) =>
       this.find().queries.awaiting(key, arg, it, round) as Promise<QueryRet | undefined>;
     return QUERY_TRACES.hasSubscribers
-      ? QUERY_TRACES.run(this.trace(key, arg), call, ask)
+      ? QUERY_TRACES.run(this.trace("waitFor", key, arg), call, ask)
       : ask(call);
   }
 
@@ -292,8 +296,22 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     );
   }
 
-  private trace(key: unknown, argument: unknown): CallTrace {
-    return this.endpoint.trace({ keyspace: this.name }, key, argument);
+  private trace(operation: string, key: unknown, argument: unknown): CallTrace {
+    return this.endpoint.trace(operation, { keyspace: this.name }, key, argument);
+  }
+
+  private traced<T>(
+    traces: CallTraces,
+    operation: string,
+    call: CallSettings,
+    make: (call: CallSettings) => Promise<T>,
+  ): Promise<T> {
+    return this.endpoint.traced(traces, operation, { keyspace: this.name }, call, make);
+  }
+
+  /** @internal Gives a part's write a span of its own, although it shares a command with others. */
+  traceWrite<T>(operation: string, write: () => Promise<T>): Promise<T> {
+    return this.traced(COMMAND_TRACES, operation, DEFAULT_CALL, write);
   }
 
   /**
@@ -308,9 +326,21 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
       count: 0,
       remedy: "Keys are in hash order: filter them, or leave the loop early.",
     });
-    const service = await this.endpoint.access();
-    await this.findWithShards(DEFAULT_CALL);
-    yield* service.keys(this.name) as AsyncGenerator<K & Key, void, undefined>;
+    // One span covers the iteration, like that of a database cursor.
+    let [end, fail] = [() => {}, (_error: unknown) => {}];
+    const ended = new Promise<void>((...settle) => ([end, fail] = settle));
+    const span = this.traced(QUERY_TRACES, "keys", DEFAULT_CALL, () => ended).catch(() => {});
+    try {
+      const service = await this.endpoint.access();
+      await this.findWithShards(DEFAULT_CALL);
+      yield* service.keys(this.name) as AsyncGenerator<K & Key, void, undefined>;
+    } catch (error) {
+      fail(error);
+      throw error;
+    } finally {
+      end();
+      await span;
+    }
   }
 
   /**
@@ -384,7 +414,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     }
   }
 
-  private async readPage(plan: ListPlan): Promise<MergedPage> {
+  private readPage(plan: ListPlan): Promise<MergedPage> {
+    return this.traced(QUERY_TRACES, "list", plan.call, (call) => this.sendPage({ ...plan, call }));
+  }
+
+  private async sendPage(plan: ListPlan): Promise<MergedPage> {
     const service = await this.endpoint.access();
     const gateway = this.initializedGateway();
     const lookup = routesLookup(gateway, this.name);
@@ -442,7 +476,14 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     }
   }
 
-  private async select(action: "count" | "clear", plan: SelectionPlan): Promise<number> {
+  private select(action: "count" | "clear", plan: SelectionPlan): Promise<number> {
+    const traces = action === "count" ? QUERY_TRACES : COMMAND_TRACES;
+    return this.traced(traces, action, plan.call, (call) =>
+      this.sendSelection(action, { ...plan, call }),
+    );
+  }
+
+  private async sendSelection(action: "count" | "clear", plan: SelectionPlan): Promise<number> {
     if (action === "clear") await this.afterEarlierCalls(plan.call);
     const service = await this.endpoint.access();
     const gateway = this.initializedGateway();
@@ -516,7 +557,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * @throws As `RaftKV.command`. If `outcome` is `"unknown"`, some keys may have been updated.
    */
   commandOnAllKeys(arg: Command, options?: CallOptions): Promise<number> {
-    return this.beforeClose(this.sendToAll(arg, options));
+    return this.beforeClose(
+      this.traceWrite("commandOnAllKeys", () => this.sendToAll(arg, options)),
+    );
   }
 
   private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<number> {

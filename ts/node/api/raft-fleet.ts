@@ -390,7 +390,7 @@ export class RaftFleetFunctions {
     try {
       const call = resolveCommandOptions(options);
       if (!COMMAND_TRACES.hasSubscribers) return this.send(group, arg, call);
-      const trace = this.endpoint.trace({ group }, undefined, arg);
+      const trace = this.endpoint.trace("command", { group }, undefined, arg);
       return COMMAND_TRACES.run(trace, call, (traced) => this.send(group, arg, traced));
     } catch (error) {
       return this.endpoint.refuseCommand(error);
@@ -443,7 +443,7 @@ export class RaftFleetFunctions {
 
   private traced(group: string, arg: unknown, call: CallSettings): Promise<unknown> {
     if (!QUERY_TRACES.hasSubscribers) return this.sendQuery(group, arg, call);
-    const trace = this.endpoint.trace({ group }, undefined, arg);
+    const trace = this.endpoint.trace("query", { group }, undefined, arg);
     return QUERY_TRACES.run(trace, call, (traced) => this.sendQuery(group, arg, traced));
   }
 

@@ -14,7 +14,7 @@ import { scheduleModule } from "../../calls/schedules/module.ts";
 import { checkSchedulesOptions, type SchedulesOptions } from "../../calls/schedules/options.ts";
 import { Schedules } from "../../calls/schedules/schedules.ts";
 import { TRANSACTION_IDS_KEYSPACE, transactionIdsModule } from "../../calls/transactions/ids.ts";
-import { InteractiveRun } from "../../calls/transactions/run.ts";
+import { InteractiveRun, type TransactionSettings } from "../../calls/transactions/run.ts";
 import type { BuiltInId } from "../../cluster/directory/state.ts";
 import type { RaftKVEventEmitter } from "../../config/logging/events.ts";
 import { reportHookFailure } from "../../config/logging/hook-failures.ts";
@@ -54,6 +54,7 @@ import {
   routesLookup,
 } from "../keyspaces/name-lookups.ts";
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
+import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 import { NamedKeyspace } from "./named-keyspace.ts";
@@ -448,10 +449,11 @@ export class RaftKVFunctions {
         throw new RaftKVError("INVALID_ARGUMENT", message);
       }
       const { transactions: host, endpoint } = this;
-      const run = new InteractiveRun(host, resolveTransactionOptions(options), (calls) =>
-        callback(new Transaction(host, calls)),
-      );
-      return endpoint.delays.follow(run.run()) as Promise<Result>;
+      const run = (settings: TransactionSettings) =>
+        new InteractiveRun(host, settings, (calls) => callback(new Transaction(host, calls))).run();
+      const settings = resolveTransactionOptions(options);
+      const result = endpoint.traced(COMMAND_TRACES, "transaction", {}, settings, run);
+      return endpoint.delays.follow(result) as Promise<Result>;
     } catch (error) {
       return refuse(error);
     }
@@ -500,7 +502,8 @@ export class RaftKVFunctions {
       count: 1,
       remedy: "Filter the results in your own code.",
     });
-    return (await this.currentAccess()).keysInShard(shard);
+    const read = async () => (await this.currentAccess()).keysInShard(shard);
+    return this.endpoint.traced(QUERY_TRACES, "listKeysInShard", { group: shard }, {}, read);
   }
 
   /**
@@ -514,7 +517,11 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_SHARD`, or as `Keyspace.commandOnAllKeys`.
    */
   commandOnAllKeysInShard(shard: string, arg: unknown, options?: CallOptions): Promise<number> {
-    return this.endpoint.delays.follow(this.sendToShard(shard, arg, options));
+    return this.endpoint.delays.follow(
+      this.endpoint.traced(COMMAND_TRACES, "commandOnAllKeysInShard", { group: shard }, {}, () =>
+        this.sendToShard(shard, arg, options),
+      ),
+    );
   }
 
   private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<number> {

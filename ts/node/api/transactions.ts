@@ -4,19 +4,21 @@ import { copyKey, type Key } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { describeInput } from "../../base/validation.ts";
-import { DEFAULT_CALL_MS, refuse } from "../../calls/call.ts";
+import { type CallTarget, DEFAULT_CALL_MS, refuse } from "../../calls/call.ts";
 import type { NamedKey } from "../../calls/transactions/call-order.ts";
 import {
   AtomicRun,
   type CallbackRun,
   type TransactionCall,
   type TransactionPorts,
+  type TransactionSettings,
 } from "../../calls/transactions/run.ts";
 import {
   resolveTransactionOptions,
   type TransactionOptions,
 } from "../../config/options/call-options.ts";
 import type { ResultOf } from "../../config/options/define-value.ts";
+import { COMMAND_TRACES } from "../traces.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 
@@ -132,17 +134,21 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
         .map(({ handle }) => handle.afterShardLookup(settings, () => {}));
       const { order } = host.endpoint;
       const ticket = this.keepsCallOrder ? order.enter(calls.map(namedKey)) : undefined;
-      const run = async (timeout: number) => {
-        const own = { ...settings, timeout, isFailedCheck };
-        return new AtomicRun(host, own, calls.map(planned), ticket).run();
-      };
-      const runLater = async () => {
+      const run = async (own: TransactionSettings) =>
+        new AtomicRun(host, own, calls.map(planned), ticket).run();
+      const runLater = async (own: TransactionSettings) => {
         const { clock } = host.endpoint.gateway().core.reads;
         const until = clock.now() + settings.timeout;
         await Promise.all(lookups);
-        return run(until - clock.now());
+        return run({ ...own, timeout: until - clock.now() });
       };
-      const result = lookups.length === 0 ? run(settings.timeout) : runLater();
+      const result = host.endpoint.traced(
+        COMMAND_TRACES,
+        "atomic",
+        COMMAND_TRACES.hasSubscribers ? targetOf(calls) : {},
+        { ...settings, isFailedCheck },
+        lookups.length === 0 ? run : runLater,
+      );
       // It may fail before it runs.
       const ended = result.catch((error: unknown) => {
         ticket?.leave();
@@ -277,6 +283,12 @@ function planned(call: CapturedCall): TransactionCall {
 
 function namedKey(call: CapturedCall): NamedKey {
   return { keyspace: (isLate(call) ? call.handle : call.keyspace).name, key: call.key };
+}
+
+/** Names the keyspace of calls that have only one. */
+function targetOf(calls: readonly CapturedCall[]): CallTarget {
+  const [keyspace, other] = new Set(calls.map((call) => namedKey(call).keyspace));
+  return keyspace === undefined || other !== undefined ? {} : { keyspace };
 }
 
 /** Validates a call and copies its key and argument. */

@@ -72,7 +72,7 @@ export class Presence<Data extends object = Record<string, unknown>> {
     const senders = this.rooms.get(room) ?? this.startHeartbeats(room);
     const [visit, heartbeats] = senders.add(room, id, copy);
     try {
-      await heartbeats.flush();
+      await this.keyspace.traceWrite("join", () => heartbeats.flush());
     } catch (error) {
       void visit.leave();
       throw error;
@@ -155,9 +155,10 @@ export class Presence<Data extends object = Record<string, unknown>> {
   private startHeartbeats(room: string): RoomSenders {
     const send = (message: Heartbeat) =>
       this.keyspace.command(room, { ...message, allowsTtl: true });
-    const beforeClose = (sent: Promise<void>) => this.keyspace.beforeClose(sent);
+    const follow = (operation: string, sent: Promise<void>) =>
+      this.keyspace.traceWrite(operation, () => this.keyspace.beforeClose(sent));
     const senders = new RoomSenders(
-      (left) => new HeartbeatSender(this.lease, send, left, beforeClose),
+      (left) => new HeartbeatSender(this.lease, send, left, follow),
       () => this.rooms.delete(room),
     );
     this.rooms.set(room, senders);

@@ -58,7 +58,8 @@ export class HeartbeatSender {
   private readonly send: (message: Heartbeat) => Promise<unknown>;
   /** Called when a member's last visit has ended. */
   private readonly left: (member: string) => void;
-  private readonly beforeClose: (sent: Promise<void>) => Promise<void>;
+  /** Traces a change, and makes `close()` wait for it. */
+  private readonly follow: (operation: string, sent: Promise<void>) => Promise<void>;
   private readonly records = new Map<number, { statement: VisitRecord; saidAt: number }>();
   /** The number of visits of each member. */
   private readonly visits = new Map<string, number>();
@@ -71,9 +72,9 @@ export class HeartbeatSender {
     lease: number,
     send: (message: Heartbeat) => Promise<unknown>,
     left: (member: string) => void,
-    beforeClose: (sent: Promise<void>) => Promise<void>,
+    follow: HeartbeatSender["follow"],
   ) {
-    this.beforeClose = beforeClose;
+    this.follow = follow;
     this.lease = lease;
     this.send = send;
     this.left = left;
@@ -105,8 +106,8 @@ export class HeartbeatSender {
   }
 
   /** Sends a heartbeat that the node's `close()` waits for. */
-  flushChange(): Promise<void> {
-    return this.beforeClose(this.flush());
+  flushChange(operation: "update" | "leave"): Promise<void> {
+    return this.follow(operation, this.flush());
   }
 
   /** Sends a heartbeat. One is in flight at a time, and waiting callers share the next. */
@@ -165,7 +166,7 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
     if (this.number === null) return;
     this.current = data;
     this.number = this.heartbeats.addRecord(this.id, data, this.number);
-    await this.heartbeats.flushChange();
+    await this.heartbeats.flushChange("update");
   }
 
   /** Ends the visit. Never rejects: if the cluster is unreachable, the lease expires instead. */
@@ -173,7 +174,7 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
     if (this.number === null) return;
     this.heartbeats.removeRecord(this.id, this.number);
     this.number = null;
-    await this.heartbeats.flushChange().catch(() => undefined);
+    await this.heartbeats.flushChange("leave").catch(() => undefined);
   }
 
   /** Ends the visit: for `await using`. */
