@@ -11,10 +11,20 @@ export type PackedResult =
   | readonly [1, Uint8Array]
   | readonly [2, RefusalCode, string, number | undefined];
 
-/** A packed result that may include the callback's exception. */
+/**
+ * A packed result that may include the callback's exception. Its properties come separately,
+ * because 0.4.0 accepts only its strings.
+ */
 export type PackedAnswer =
   | PackedResult
-  | readonly [2, RefusalCode, string, number | undefined, ThrownText];
+  | readonly [
+      2,
+      RefusalCode,
+      string,
+      number | undefined,
+      strings: unknown,
+      ...ThrownText[number][],
+    ];
 
 /** The version of the wire format for results. */
 export const RESULTS_FORMAT = 1;
@@ -50,7 +60,7 @@ export function packAnswer(
   text = result instanceof Refusal ? thrownText(result.thrown) : undefined,
 ): PackedAnswer {
   if (text === undefined || !(result instanceof Refusal)) return packResult(result);
-  return [2, result.code, result.message, result.group, text];
+  return [2, result.code, result.message, result.group, text.slice(0, 3), ...text.slice(3)];
 }
 
 /** Whether `unpackAnswer` would give a `Refusal`. */
@@ -61,7 +71,8 @@ export function isRefusal(packed: PackedAnswer): boolean {
 /** The inverse of `packAnswer`. */
 export function unpackAnswer(packed: PackedAnswer): Result {
   const result = unpackResult(packed as PackedResult);
-  if (result instanceof Refusal) result.thrown = causeOf(readThrownText(packed[4]));
+  if (result instanceof Refusal)
+    result.thrown = causeOf(readThrownText([...packed.slice(4, 5).flat(), ...packed.slice(5)]));
   return result;
 }
 

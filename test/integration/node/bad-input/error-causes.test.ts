@@ -1,10 +1,12 @@
-/**
- * An error thrown by a module reaches the caller, on any node, as `cause`. Only its strings are
- * copied.
- */
+/** An error thrown by a module reaches the caller, on any node, as a copy in `cause`. */
 import { expect, it } from "vitest";
 import { THROWN_MESSAGE_CHARACTERS_MAX } from "../../../../ts/base/limits.ts";
-import { THROWN_STACK_CHARACTERS_MAX } from "../../../../ts/replica/machine/thrown.ts";
+import { Refusal } from "../../../../ts/replica/machine/machine.ts";
+import { packAnswer } from "../../../../ts/replica/machine/result.ts";
+import {
+  THROWN_DETAILS_BYTES_MAX,
+  THROWN_STACK_CHARACTERS_MAX,
+} from "../../../../ts/replica/machine/thrown.ts";
 import { startCluster } from "../support/cluster.ts";
 import { failure } from "../support/errors.ts";
 import { openNode } from "../support/nodes.ts";
@@ -13,6 +15,8 @@ import { eventually } from "../support/waiting.ts";
 
 failOnUnhandledErrors();
 const LONG = 10 * 1024 * 1024;
+
+const CART = { items: ["lamp"] };
 
 class OutOfStock extends Error {
   override readonly name = "OutOfStock";
@@ -38,7 +42,15 @@ const hostile = Object.defineProperty({}, "message", {
 /** Values to throw, by name. */
 const thrown: Record<string, () => unknown> = {
   error: () => new TypeError("no cart"),
-  own: () => new OutOfStock({ items: [] }),
+  own: () => new OutOfStock(CART),
+  detailed: () =>
+    Object.assign(new Error("declined", { cause: Object.assign(cyclic(), { code: "INNER" }) }), {
+      large: "l".repeat(THROWN_DETAILS_BYTES_MAX),
+      retry() {},
+      until: new Date(5),
+      code: "DECLINED",
+    }),
+  inherited: () => new DOMException("stopped", "AbortError"),
   cyclic,
   long: () => new Error("m".repeat(LONG)),
   "long name": () => Object.assign(new Error("named"), { name: "n".repeat(LONG) }),
@@ -79,8 +91,15 @@ async function expectCauses(call: (arg: string) => Promise<unknown>): Promise<vo
   const own = (await causeOf("own")) as Error;
   expect(own).toBeInstanceOf(Error);
   expect(own).toMatchObject({ name: "OutOfStock", message: "no lamps left" });
-  // Custom properties could reference stored state, which the caller could then mutate.
-  expect(own).not.toHaveProperty("cart");
+  expect(own).toHaveProperty("cart", CART);
+  // The original could be stored state, which the caller could then mutate.
+  expect((own as OutOfStock).cart).not.toBe(CART);
+
+  const detailed = (await causeOf("detailed")) as Error;
+  expect({ ...detailed }).toEqual({ code: "DECLINED", until: new Date(5) });
+  expect(detailed.cause).toBeInstanceOf(Error);
+  expect(detailed.cause).toMatchObject({ message: "a cycle", code: "INNER" });
+  expect(await causeOf("inherited")).toMatchObject({ name: "AbortError", code: 20 });
 
   const long = (await causeOf("long")) as Error;
   expect(long.message).toHaveLength(THROWN_MESSAGE_CHARACTERS_MAX);
@@ -108,6 +127,12 @@ it("failed commands and queries of a keyspace carry the thrown value as their ca
   await expectCauses((arg) => written.query("key", arg, { consistency: "stale" }));
   const carts = await node.kv.openKeyspace("carts", module, null, { maxShards: 1 });
   await expectCauses((arg) => carts.command("key", arg));
+  await expectCauses((arg) => node.kv.atomic().command(carts, "key", arg).commit());
+});
+
+it("a node of 0.4.0 finds the three strings that it expects in an answer", () => {
+  const packed = packAnswer(new Refusal("COMMAND_FAILED", "failed", undefined, thrown.own?.()));
+  expect(packed[4]).toEqual(["OutOfStock", "no lamps left", expect.any(String)]);
 });
 
 it("an error for an invalid return value has no cause", async () => {
