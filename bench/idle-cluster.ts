@@ -77,6 +77,25 @@ export async function measureIdleMembers(
   }
 }
 
+/** Returns the CPU usage of three members that each have a worker on every one of many empty queues. */
+export async function measureIdleQueues(
+  directory: string,
+  { queues, watchMs, waits }: { queues: number; watchMs: number; waits: boolean },
+): Promise<number[]> {
+  const seeds = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
+  const members = seeds.map((listen, at) => {
+    return new Member({ dataDir: join(directory, `queues-${at}`), listen, seeds });
+  });
+  try {
+    await Promise.all(members.map((member) => member.start([])));
+    for (const member of members) await member.request({ call: "workQueues", groups: queues });
+    if (waits) await sleep(IDLE_AFTER_MS);
+    return await cpuPercent(members, watchMs);
+  } finally {
+    await Promise.all(members.map((member) => member.kill()));
+  }
+}
+
 async function askAll(members: readonly Member[], call: "cpu" | "memory"): Promise<number[]> {
   return (await Promise.all(members.map((member) => member.request({ call })))).map(Number);
 }

@@ -18,12 +18,12 @@ export interface MemberRequest {
   readonly id: number;
   readonly call:
     | ("activate" | "deactivate" | "open" | "run" | "cpu" | "memory" | "ready")
-    | ("bindGroups" | "addGroups" | "useGroups");
+    | ("bindGroups" | "addGroups" | "useGroups" | "workQueues");
   /** The keyspaces to open. */
   readonly keyspaces?: readonly string[];
   /** The job queues to open. */
   readonly queues?: readonly string[];
-  /** The number of application consensus groups. */
+  /** The number of application consensus groups, or of queues with workers. */
   readonly groups?: number;
   /** Client load to generate. */
   readonly callers?: Callers;
@@ -52,6 +52,13 @@ async function addGroups(names: readonly string[]): Promise<void> {
   }
 }
 
+/** Opens queues with default options, and starts a worker on each. */
+function workQueues(names: readonly string[]): Promise<void> {
+  return forEachGroup(names, async (name) =>
+    (await openQueue(name, { kv: node.kv })).work(() => {}),
+  );
+}
+
 async function answer(request: MemberRequest): Promise<string> {
   const { call, keyspaces = [], groups = 0, callers, large, slow } = request;
   const names = groupNames(groups);
@@ -60,6 +67,7 @@ async function answer(request: MemberRequest): Promise<string> {
   if (call === "bindGroups") for (const name of names) node.fleet.bindGroupModule(name, counter);
   if (call === "addGroups") await addGroups(names);
   if (call === "useGroups") await forEachGroup(names, (name) => node.fleet.command(name, 1));
+  if (call === "workQueues") await workQueues(names);
   if (callers !== undefined) return JSON.stringify(await runCallers(node, callers));
   if (large !== undefined) return JSON.stringify(await runLargeStep(node, large));
   if (slow !== undefined) return String(await runSlowStep(node, slow));

@@ -10,7 +10,7 @@ import { documents } from "./workloads/documents.ts";
 import { expiry } from "./workloads/expiry.ts";
 import { filling } from "./workloads/filling.ts";
 import { growing } from "./workloads/growing.ts";
-import { idle, idleMembers } from "./workloads/idle.ts";
+import { idle, idleMembers, idleQueues } from "./workloads/idle.ts";
 import { ids } from "./workloads/ids.ts";
 import { importing } from "./workloads/import.ts";
 import { large } from "./workloads/large.ts";
@@ -63,7 +63,7 @@ export const WORKLOADS: readonly Workload[] = [
     waiting,
   ],
   ...[cluster, failover, rolling, outage, bursts],
-  ...[client, overload, largeAnswers, backups, importing, idle, idleMembers],
+  ...[client, overload, largeAnswers, backups, importing, idle, idleMembers, idleQueues],
   transactions,
 ];
 

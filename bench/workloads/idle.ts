@@ -1,5 +1,5 @@
-/** The cost of idle groups and idle members. */
-import { measureIdleCluster, measureIdleMembers } from "../idle-cluster.ts";
+/** The cost of idle groups, queues and members. */
+import { measureIdleCluster, measureIdleMembers, measureIdleQueues } from "../idle-cluster.ts";
 import { measureIdleGroups } from "../idle-groups.ts";
 import type { Measure, Workload } from "../suite.ts";
 
@@ -27,6 +27,19 @@ export const idle: Workload = {
     if (asleep)
       measures.push({ what: `CPU ${of}, quiescent`, unit, values: three.asleep, goal: 2 });
     return { cases: [], measures };
+  },
+};
+
+export const idleQueues: Workload = {
+  name: "idle-queues",
+  title: "CPU of three processes with workers on many empty queues",
+  run: async ({ directory, extent }) => {
+    const [queues, waits] = [extent.idleGroups, extent.name !== "tiny"];
+    const watchMs = waits ? 15_000 : 250;
+    const values = await measureIdleQueues(directory, { queues, watchMs, waits });
+    const what = `CPU of the busiest process, ${queues} idle queues with workers`;
+    const measure = { what, unit: "% of a core", values: [Math.max(...values)], goal: 5 };
+    return { cases: [], measures: [measure] };
   },
 };
 

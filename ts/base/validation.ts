@@ -156,6 +156,12 @@ export function checkDuration(name: string, time: unknown, min = 1): number {
   );
 }
 
+/** Like `checkDuration` from 0, but the delay to a time that has passed is 0. */
+export function checkDelay(name: string, delay: unknown): number {
+  const hasPassed = typeof delay === "number" && delay < 0 && Number.isFinite(delay);
+  return hasPassed ? 0 : checkDuration(name, delay, 0);
+}
+
 /** Validates a lease duration in milliseconds. @throws `INVALID_OPTION` */
 export function checkLease(lease: number, min: number): void {
   if (Number.isInteger(lease) && lease >= min && lease <= LEASE_MS_MAX) return;

@@ -117,7 +117,7 @@ it("rejects invalid arguments", async () => {
     () => queue.add(1, { keepResult: 0 }),
     () => queue.waitForResult("1", { timeout: 1 } as never),
     () => (queue.removeDead as (id: string) => Promise<number>)("1"),
-    async () => queue.addCommand(1, { delay: -1 }),
+    async () => queue.addCommand(1, { delay: Number.NaN }),
   ]) {
     await expectCode(call, "INVALID_OPTION");
   }

@@ -107,9 +107,9 @@ it("stops delaying the node's close when an idle worker closes", async () => {
   const keyspace = await openPart("jobs", queueModule, { kv });
   const done = vi.fn();
   vi.spyOn(keyspace, "delayClose").mockReturnValue(done);
-  const waitFor = vi.spyOn(keyspace, "waitFor");
+  const waits = vi.spyOn(keyspace, "waitInBackground");
   const worker = new Queue(new QueueStore(kv, keyspace), LEASE).work(() => {});
-  await eventually("its rest", () => waitFor.mock.calls.length > 0);
+  await eventually("its rest", () => waits.mock.calls.some(([, query]) => query === "wait"));
   const closing = worker.close();
   expect(done).toHaveBeenCalled();
   await closing;

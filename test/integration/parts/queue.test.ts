@@ -207,7 +207,7 @@ it("preserves job data and rejects invalid input", async () => {
   for (const options of [
     ...[null, 1, { attempt: 1 }, { id: "" }, { id: 7 }, { id: "7" }, { id: "x".repeat(201) }],
     ...[
-      { delay: -1 },
+      { delay: Number.NEGATIVE_INFINITY },
       { delay: "1" },
       { delay: Number.NaN },
       { priority: 0.5 },

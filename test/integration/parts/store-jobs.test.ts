@@ -1,8 +1,9 @@
 /** A store beside a queue: `kv`, `enqueue`, and the step at which an atomic operation failed. */
 import { deepStrictEqual } from "node:assert";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { openStore } from "../../../ts/index.ts";
-import { openQueue } from "../../../ts/parts/index.ts";
+import { type AddJobCommand, openQueue } from "../../../ts/parts/index.ts";
+import { Inbox } from "../../../ts/parts/queue/archive/inbox.ts";
 import { FOUR_SHARDS, range } from "../node/listing/support.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
@@ -79,6 +80,51 @@ it("gives an id to the job that was committed first", async () => {
     .commit();
   const { jobs } = await mails.list("waiting");
   expect(jobs.map(({ data }) => data)).toEqual(range(0, 31).map(() => "first"));
+});
+
+it("gives an id to the first commit, whenever its job was prepared and however many precede it", async () => {
+  await using store = await openStore({ dataDir: ":memory:" });
+  const mails = await openQueue<string>("mails", { kv: store.kv });
+  // Only the listing at the end moves jobs.
+  using _ = vi
+    .spyOn(Inbox.prototype as never as { schedule(): void }, "schedule")
+    .mockReturnValue();
+  const commit = (...jobs: AddJobCommand[]) => {
+    const operation = store.kv.atomic();
+    for (const job of jobs) operation.command(...job);
+    return operation.commit();
+  };
+  const later = mails.addCommand("later", { id: "far" });
+  const between = range(0, 3).map((at) => mails.addCommand(`${at}`.repeat(600_000)));
+  await commit(...between, mails.addCommand("first", { id: "far" }));
+  await commit(later);
+  let runs = 0;
+  await store.transaction(async (tx) => {
+    await tx.enqueue(mails, "later", { id: "slow" });
+    if (runs++ === 0) await commit(mails.addCommand("first", { id: "slow" }));
+  });
+  await commit(mails.addCommand("last"));
+  const { jobs } = await mails.list("waiting");
+  const expected = ["00000", "11111", "22222", "first", "first", "last"];
+  expect(jobs.map(({ data }) => data.slice(0, 5))).toEqual(expected);
+});
+
+it("does not let an add take the id of a committed job during a restore", async () => {
+  await using store = await openStore({ dataDir: ":memory:" });
+  const mails = await openQueue<string>("mails", { kv: store.kv });
+  const [keyspace] = mails.addCommand("never committed");
+  // What a restore does first.
+  const mark = { type: "put", value: -Date.now() };
+  await keyspace.command("restore" as never, mark);
+  const operation = store.atomic().enqueue(mails, "first", { id: "a" }).enqueue(mails, "first");
+  const committed = await operation.commit();
+  const ids = [...((committed.ok ? committed.results : []) as string[]), "free"];
+  const added = await mails.addMany(ids.map((id) => ({ id, data: "later" })));
+  expect(added.map(({ added }) => added)).toEqual([false, false, true]);
+  await mails.skipMissing();
+  await mails.list("waiting");
+  const jobs = await Promise.all(ids.map((id) => mails.get(id)));
+  expect(jobs.map((job) => job?.data)).toEqual(["first", "first", "later"]);
 });
 
 it("counts each job once while it moves from its transaction into the queue", async () => {

@@ -89,6 +89,11 @@ export function useCluster(): void {
   });
 }
 
+/** The `kv` of each member and of the client. */
+export function allKvs(): Kv[] {
+  return [...cluster.nodes, client].map(({ kv }) => kv as Kv);
+}
+
 async function measure<Subject>(
   subject: Subject,
   operation: Operation<Subject>,

@@ -1,12 +1,52 @@
 /** The work per call of the queue. All callers meet on its head, whatever their keys. */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { Queries } from "../../../ts/calls/read/queries.ts";
 import { openStore } from "../../../ts/index.ts";
 import { openQueue, UnrecoverableError } from "../../../ts/parts/index.ts";
-import { scales, useCluster } from "./harness.ts";
+import { QueueConnection } from "../../../ts/parts/queue/connection.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+import { allKvs, scales, useCluster } from "./harness.ts";
 
 useCluster();
 
 const HOUR = 3_600_000;
 const DATA = { name: "Ada", since: new Date(0), photo: Buffer.alloc(32) };
+
+test("idle queues make no calls, and their workers still notice every job", async () => {
+  const kvs = allKvs();
+  const open = (name: string) => Promise.all(kvs.map((kv) => openQueue<string>(name, { kv })));
+  const [added, enqueued, paused] = await Promise.all(
+    ["a", "b", "c"].map((it) => open(`idle-${it}`)),
+  );
+  const ran: string[] = [];
+  await paused![0]!.pause();
+  await paused![0]!.add("resumed");
+  // Its own commands would wake a worker on the first member.
+  for (const queue of [added!, enqueued!, paused!].flatMap((handles) => handles.slice(1))) {
+    const worker = queue.work(({ data }) => void ran.push(data));
+    onTestFinished(() => worker.close());
+  }
+  using waits = vi.spyOn(Queries.prototype, "awaiting");
+  using queries = vi.spyOn(QueueConnection.prototype, "query");
+  using listings = vi.spyOn(QueueConnection.prototype, "scan");
+  using commands = vi.spyOn(QueueConnection.prototype, "command");
+  const calls = () =>
+    [waits, queries, listings, commands].flatMap(({ mock }) => [...mock.calls]).length;
+  await eventually("more than a second without a call", async () => {
+    const before = calls();
+    await sleep(1_200);
+    return calls() === before;
+  });
+  await Promise.all([added![0]!.add("added"), paused![0]!.resume()]);
+  // As from a producer that dies after its commit: only the other queue's handle polls.
+  const [, key, command] = (await openQueue("idle-other", { kv: kvs[0]! })).addCommand("enqueued");
+  const { keyspace } = (enqueued![0] as unknown as { store: QueueConnection }).store;
+  await kvs[0]!
+    .atomic()
+    .command(keyspace, key, command as never)
+    .commit();
+  await expect.poll(() => ran.toSorted()).toEqual(["added", "enqueued", "resumed"]);
+});
 
 scales("queue with a backlog", {
   open: async (kv, name) => ({

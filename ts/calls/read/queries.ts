@@ -6,7 +6,7 @@ import { copyValue, encodePooled, encodeValue, isPrimitive } from "../../base/co
 import { Writer } from "../../base/codec/writer.ts";
 import type { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { REDIRECTS_MAX } from "../../base/limits.ts";
+import { ANY_HASH, REDIRECTS_MAX } from "../../base/limits.ts";
 import type { CallMetrics } from "../../base/metrics/call-metrics.ts";
 import { Histogram, QUERY_BUCKETS } from "../../base/metrics/histogram.ts";
 import type { KeyHash, NativeEngine } from "../../replica/addon/engine.ts";
@@ -230,9 +230,17 @@ export class Queries {
     if (found === null) return this.query(key, argument, call).finally(round.wake);
     const { group, hash, fingerprint } = found;
     const { waits } = this.reads;
-    const read = { waiting: waits.node, ...shardRead.answer(key, hash, fingerprint, argument) };
+    const { scope, wake } = round;
+    const subscription = { waiting: waits.node, ...(scope && { scope }) };
+    const read = { ...subscription, ...shardRead.answer(key, hash, fingerprint, argument) };
     this.asked++;
-    round.unlisten = waits.listen(this.keyspace.name, hash, round.wake);
+    const unlisten = waits.listen(this.keyspace.name, scope === "keyspace" ? ANY_HASH : hash, wake);
+    // A leader whose event loop is blocked cannot say that it has been replaced.
+    const unwatch = scope && group !== null ? this.host.onceLeaderChanged(group, wake) : undefined;
+    round.unlisten = () => {
+      unlisten();
+      unwatch?.();
+    };
     return this.queryLeader(hash, encodePooled(read), call, group);
   }
 

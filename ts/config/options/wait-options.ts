@@ -54,7 +54,13 @@ export function checkWait<Answer>(
 function intervalOf<Answer>(
   given: number | ((answer: Answer) => number),
 ): (answer: Answer) => number {
-  if (typeof given === "function") return (answer) => checkInterval(given(answer));
+  if (typeof given === "function") {
+    return (answer) => {
+      const interval = given(answer);
+      // It may be computed from a time that has just passed.
+      return checkInterval(typeof interval === "number" && interval < 0 ? 0 : interval);
+    };
+  }
   const interval = checkInterval(given);
   return () => interval;
 }

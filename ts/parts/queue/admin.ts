@@ -1,5 +1,4 @@
 /** The operations that inspect and edit a queue. They need no worker and start no timer. */
-import { pause } from "../../base/flow/deadline.ts";
 import { checkArguments, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
 import type { QueueKeyspace, Transactor } from "./connection.ts";
 import { type Drained, Drainer } from "./drain.ts";
@@ -11,7 +10,6 @@ import { type Failure, type JobRecord, readRecord } from "./record.ts";
 import { asOf, itemOf, type JobState, type Segment } from "./segment.ts";
 import type { QueueLimits } from "./state.ts";
 import { QueueStore } from "./store.ts";
-import { PREFETCH_TIMEOUT_MS } from "./worker.ts";
 
 /** A job as stored in the queue. Fields that do not apply are absent. */
 export interface JobInfo<Data = unknown> {
@@ -74,8 +72,6 @@ export interface DeadJob<Data> extends Pick<JobInfo, "stack" | "startedAt" | "pr
 }
 
 const STATES: readonly JobState[] = ["waiting", "delayed", "active", "dead", "completed"];
-/** Leaves a margin for replies to workers that are still in flight. */
-const PAUSE_MS = 1.5 * PREFETCH_TIMEOUT_MS;
 const LIST_MAX = 1_000;
 const DEAD_MAX = 10_000;
 const CURSOR = /^([a-z]+):(\d{28})$/;
@@ -169,9 +165,7 @@ export class QueueAdmin<Data = unknown> {
   /** Stops all workers from starting jobs until `resume`. Jobs that have started continue. */
   async pause(): Promise<void> {
     await this.store.command({ type: "pause", isPaused: true });
-    // A worker learns of the pause from its next command, but starts no job that it has held longer.
-    const counts = await this.store.query<QueueCounts>("counts");
-    if (counts?.active) await pause(PAUSE_MS);
+    await this.store.recaller.recall();
   }
 
   /** Resumes a paused queue for all processes. */
@@ -223,10 +217,10 @@ export class QueueAdmin<Data = unknown> {
   }
 
   /**
-   * Removes a job that is not active, and frees its id, also if only that remains of a completed job.
+   * Removes a job that is not running, and frees its id, also if only that remains of a completed job.
    *
    * @param id - The job's id.
-   * @returns `false` if the id is free already, or the job is active. `cancel` such a job first.
+   * @returns `false` if the id is free already, or the job is running. `cancel` such a job first.
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async remove(id: string): Promise<boolean> {
@@ -280,8 +274,8 @@ export class QueueAdmin<Data = unknown> {
   }
 
   /**
-   * Removes all jobs that are waiting or delayed now, in batches, and frees their ids. Workers can
-   * start jobs meanwhile, unless the queue is paused. If the call fails, repeat it.
+   * Removes all jobs that are waiting, delayed or prefetched now, in batches, and frees their ids.
+   * Workers can start jobs until it resolves, unless the queue is paused. If the call fails, repeat it.
    *
    * @returns The number of jobs.
    * @throws `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
@@ -320,7 +314,9 @@ export class QueueAdmin<Data = unknown> {
       remedy: "Pass all limits in one object.",
     });
     const command = { type: "limit", changes: checkLimits(changes) } as const;
-    return this.store.command<QueueLimits>(command);
+    const limits = await this.store.command<QueueLimits>(command);
+    await this.store.recaller.recall();
+    return limits;
   }
 
   /**

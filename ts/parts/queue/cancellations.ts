@@ -1,12 +1,12 @@
-/** Tells a process's workers which of their jobs have been cancelled. */
+/** Tells a process's workers which of their jobs have been cancelled or recalled. */
 import { pause } from "../../base/flow/deadline.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { CANCELLED_KEY, type Summary } from "./archive/keys.ts";
 import { type QueueConnection, TERMINAL_CODES } from "./connection.ts";
-import type { Delivery } from "./ended-jobs.ts";
+import type { CancelledJobs } from "./ended-jobs.ts";
 
 /** Receives cancelled deliveries, also those of other workers and some more than once. */
-export type CancellationListener = (deliveries: readonly Delivery[]) => void;
+export type CancellationListener = (cancelled: CancelledJobs) => void;
 
 /** The TTL of the notification key. */
 const NOTIFICATION_MS = 3_600_000;
@@ -75,7 +75,7 @@ export class Cancellations {
       const { cancelled } = (await this.connection.view(request).catch(() => undefined)) ?? {};
       if (cancelled === undefined) continue;
       this.position = cancelled.position;
-      for (const listener of this.listeners) listener(cancelled.deliveries);
+      for (const listener of this.listeners) listener(cancelled);
     }
     this.isReading = false;
   }
@@ -86,8 +86,8 @@ export class Cancellations {
     for (let version: number | undefined; !signal.aborted; ) {
       try {
         const hasChanged = (summary: unknown) => versionOf(summary) !== version;
-        const options = { signal, ref: false };
-        version = versionOf(await keyspace.waitFor(CANCELLED_KEY, "summary", hasChanged, options));
+        const wait = { signal, isAwaited: hasChanged };
+        version = versionOf(await keyspace.waitInBackground(CANCELLED_KEY, "summary", wait));
         this.check();
       } catch (error) {
         if (error instanceof RaftKVError && TERMINAL_CODES.has(error.code)) return;

@@ -47,6 +47,12 @@ class Drain {
     return this.drainHead(true);
   };
 
+  /** Removes the jobs that workers had prefetched. */
+  async finish(): Promise<void> {
+    await this.store.recaller.recall();
+    await this.drainHead(true);
+  }
+
   private async drainHead(isLast: boolean): Promise<boolean> {
     const count = await this.store.command<number>({ type: "drain", before: this.before, isLast });
     this.removed += count;
@@ -120,6 +126,7 @@ export class Drainer {
       const { removed } = drain;
       if (removed > 0 && performance.now() >= until) return { removed, cursor: before };
     }
+    await drain.finish();
     return { removed: drain.removed, cursor: null };
   }
 
@@ -127,6 +134,7 @@ export class Drainer {
   private async nextNumber(): Promise<number> {
     const { store } = this;
     if (hasArchive(await store.lookup.completeView({ view: "archive" }))) await store.inbox.drain();
+    await store.command({ type: "expire", startsDrain: true });
     return (await store.view({ view: "archive" }))?.next ?? 0;
   }
 }

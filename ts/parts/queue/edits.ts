@@ -82,7 +82,12 @@ export class JobEditor {
     canWait?: true;
     seen: SeenJob | undefined;
   }): Promise<EditResult> {
-    const result = await this.store.command<EditResult>(command);
+    const { store } = this;
+    let result = await store.command<EditResult>({ ...command, recall: "before" });
+    if (result === "deferred") {
+      await store.recaller.recall();
+      result = await store.command<EditResult>({ ...command, recall: "after" });
+    }
     if (result !== "stopped") return result;
     await this.store.cancellations.announce();
     return true;
@@ -242,5 +247,5 @@ export async function clearDeadJobs(
 function revived({ first, records, note }: Segment, now: number): Segment {
   const priority = note?.[0] ?? 0;
   const rank = PRIORITY_MAX - priority;
-  return { state: "waiting", rank, first, records, note: [priority, 0, 0, now] };
+  return { state: "waiting", rank, first, records, note: [priority, 0, 0, now, 1] };
 }

@@ -18,6 +18,8 @@ export type Delivery = readonly [job: number, token: number];
 export interface CancelledJobs {
   readonly position: number;
   readonly deliveries: readonly Delivery[];
+  /** The token up to which leases have been recalled. */
+  readonly recalled?: number | undefined;
 }
 
 const RING_SIZE = 2_048;
@@ -71,7 +73,7 @@ export function cancelledSince(state: QueueState, after: number): CancelledJobs 
     const [job, token] = (entries.get(cancelledKey(at)) as string).split(" ");
     deliveries.push([Number(job), Number(token)]);
   }
-  return { position, deliveries };
+  return { position, deliveries, recalled: state.recalled };
 }
 
 function cancelledKey(position: number): number {

@@ -5,6 +5,7 @@ import { LIST_BYTES_MAX } from "./dead-letters.ts";
 import { type CancelledJobs, cancelledSince, type EndedJobs, endedSince } from "./ended-jobs.ts";
 import { countUpTo, rankOf } from "./heap.ts";
 import { pageNames } from "./legacy/pages.ts";
+import { hasUnconfirmed } from "./recall.ts";
 import { type JobRecord, readRecord } from "./record.ts";
 import {
   asOf,
@@ -52,6 +53,8 @@ export type ViewRequest =
   | { readonly view: "cancelled"; readonly after: number }
   | { readonly view: "turn"; readonly process: string }
   | { readonly view: "ended"; readonly after: number | null }
+  /** See `hasUnconfirmed`. */
+  | { readonly view: "recall"; readonly token: number }
   /** One job. `"state"` omits its content. */
   | { readonly view: "job" | "state"; readonly id: string }
   /** The jobs of a state that follow a heap item. */
@@ -78,6 +81,9 @@ export interface HeadView {
   /** The number of the next job. */
   readonly next?: number;
   readonly cancelled?: CancelledJobs;
+  readonly hasUnconfirmed?: boolean;
+  /** Whether due jobs in the head have yet to take their place in line. */
+  readonly hasUnplacedJobs?: boolean;
   readonly hasPages: boolean;
   /** The first legacy page, if any. */
   readonly page: string | undefined;
@@ -122,6 +128,7 @@ export function viewOf(state: QueueState, request: ViewRequest, now: number): He
     hasDueJobs: delayed !== null && rankOf(delayed) <= now,
     hasArchivedWaiting: (archive?.counts.waiting ?? 0) > 0,
     hasPages: archive?.hasPages === true,
+    hasUnplacedJobs: countUpTo(state, "later", now, 1) > 0,
     lacksRoom: lacksRoom(state),
     idsVersion: archive?.idsVersion ?? 0,
     deadNext,
@@ -152,6 +159,8 @@ function detailsOf(state: QueueState, request: ViewRequest, now: number): Partia
       return { ended: endedSince(state, request.after) };
     case "cancelled":
       return { cancelled: cancelledSince(state, request.after) };
+    case "recall":
+      return { hasUnconfirmed: hasUnconfirmed(state, request.token) };
     case "oldest":
       return { segments: oldestWaiting(state, now) };
     case "job":

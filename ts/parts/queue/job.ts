@@ -1,6 +1,12 @@
 /** A job's options, their validation, and the form in which a new job is sent. */
 import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
-import { checkDuration, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
+import {
+  checkDelay,
+  checkDuration,
+  checkOptions,
+  checkString,
+  invalidOption,
+} from "../../base/validation.ts";
 import { isUnrecoverable } from "./errors.ts";
 import {
   type Backoff,
@@ -18,7 +24,7 @@ export interface JobOptions {
    * id is not added while this one exists, or for `keepId` after it completes.
    */
   readonly id?: string | undefined;
-  /** The delay before the job can run. Default: 0. */
+  /** The delay before the job can run. A negative one is 0. Default: 0. */
   readonly delay?: number | undefined;
   /** An integer, which may be negative. Higher priorities run first. Default: 0. */
   readonly priority?: number | undefined;
@@ -69,7 +75,7 @@ export function newJob(data: unknown, options: JobOptions | undefined): NewJob {
     keepId,
     timeout = null,
   } = options;
-  const delay = checkDuration("delay", options.delay ?? 0, 0);
+  const delay = checkDelay("delay", options.delay ?? 0);
   if (!Number.isInteger(priority) || Math.abs(priority) > PRIORITY_MAX) {
     const allowed = `a whole number from -${PRIORITY_MAX} to ${PRIORITY_MAX}`;
     throw invalidOption("The priority", priority, allowed);

@@ -19,6 +19,7 @@ import {
   hasOpenTask,
   type Move,
   needsEviction,
+  nextTask,
 } from "./archive/moves.ts";
 import { isTurnTaken, requestTurn, type TurnRequest } from "./archive/turn-order.ts";
 import { listDead } from "./dead-letters.ts";
@@ -39,6 +40,14 @@ import {
 import { type LimitChanges, leaseWithinLimits, limitWait, setLimits, UNNAMED } from "./limits.ts";
 import { detectObjects, packRecords } from "./packing.ts";
 import { awaitsTrial } from "./poison-jobs.ts";
+import {
+  applyDeferred,
+  collectEdit,
+  confirmStarted,
+  deferEdit,
+  type RecallRequest,
+  requestRecall,
+} from "./recall.ts";
 import type { JobRecord } from "./record.ts";
 import { describe, isAsSeen, type SeenJob } from "./segment.ts";
 import { emptyQueue, pad, type QueueState, tokenOf } from "./state.ts";
@@ -62,12 +71,14 @@ import {
   type LeasedJob,
   lacksRoom,
   leaseJobs,
+  promoteDue,
   type Return,
   remove,
   renew,
   requeue,
   retry,
   setProgress,
+  startDrain,
 } from "./transitions.ts";
 
 /** Outcomes reported by a worker. Each names a job number and its lease token. */
@@ -75,6 +86,8 @@ export interface JobOutcomes {
   readonly done: readonly Completion[];
   readonly failed: readonly FailedAttempt[];
   readonly back: readonly Return[];
+  /** Answers a recall with the leases whose other jobs have started. Workers of 0.4.0 omit it. */
+  readonly started?: readonly number[];
 }
 
 /** The result of looking a batch's custom ids up in the archive. */
@@ -103,6 +116,20 @@ interface WorkCommand {
   readonly want: number;
   readonly lease: number;
   readonly isClosing?: boolean;
+  /** See `QueueState.renumbers`. */
+  readonly renumbers?: boolean;
+}
+
+/** Does what precedes every command, queues the due jobs, and then what its fields ask for. */
+interface ExpireCommand {
+  readonly type: "expire";
+  /** Ends a restore's hold. */
+  readonly skipsRestore?: true;
+  /** See `requestTurn`. */
+  readonly turn?: TurnRequest;
+  /** See `startDrain` and `requestRecall`. A leader of 0.4.0 ignores them, and answers `null`. */
+  readonly startsDrain?: true;
+  readonly recall?: RecallRequest;
 }
 
 interface FromWorker {
@@ -136,6 +163,8 @@ type HeadCommand =
       readonly type: EditAction;
       readonly id: string;
       readonly canWait?: true;
+      /** Whether the caller is about to recall prefetched jobs, or has just done so. */
+      readonly recall?: "before" | "after" | undefined;
       /** Limits the edit to this job in this state. A leader of 0.4.0 ignores it. */
       readonly seen?: SeenJob | undefined;
     }
@@ -145,11 +174,7 @@ type HeadCommand =
   /** See `clearDead`. */
   | { readonly type: "clear dead"; readonly action: "retry" | "remove"; readonly before: number }
   | { readonly type: "pause"; readonly isPaused: boolean }
-  /**
-   * Does what precedes every command. `skipsRestore` also ends a restore's hold, and `turn` runs
-   * `requestTurn`.
-   */
-  | { readonly type: "expire"; readonly skipsRestore?: true; readonly turn?: TurnRequest }
+  | ExpireCommand
   | { readonly type: "create archive" }
   /** See `packRecords`. */
   | { readonly type: "pack" }
@@ -159,8 +184,11 @@ type HeadCommand =
 /** Requeues a dead job, removes an inactive one or a retained id, or cancels an unfinished job. */
 export type EditAction = "retry" | "remove" | "cancel";
 
-/** Whether an edit applied. `"stopped"`: it cancelled an active job. `"wait"`: see `canWait`. */
-export type EditResult = boolean | "stopped" | "wait";
+/**
+ * Whether an edit applied. `"stopped"`: it cancelled an active job. `"wait"`: see `canWait`.
+ * `"deferred"`: see `deferEdit`.
+ */
+export type EditResult = boolean | "stopped" | "wait" | "deferred";
 
 /** Commands on any key of a queue. */
 export type QueueCommand = HeadCommand | SideCommand | PageCommand | { readonly type: "discard" };
@@ -188,6 +216,8 @@ export interface WorkResult extends Assignment {
   readonly isLimited: boolean;
   /** The position in the ring of cancelled deliveries. */
   readonly cancelled?: number | undefined;
+  /** The token up to which leases have been recalled. */
+  readonly recalled?: number | undefined;
   /** The completed and failed jobs that the worker no longer held. */
   readonly ignored: readonly number[];
 }
@@ -212,7 +242,7 @@ type QueueValue = QueueState | SideValue | WrittenPage;
 /** The commands that are useful to operators, for error messages. */
 const OPERATOR_COMMANDS = '{"type":"pause","isPaused":true}, or raft-kv queue';
 
-/** Bounds of the polling interval, which grows with the time since the last add. */
+/** Bounds of the polling interval. It grows with the time since the last add, until polling ends. */
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 200;
 const IDLE_TIME_DIVISOR = 4;
@@ -354,7 +384,7 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
       state.isPaused = command.isPaused;
       return true;
     case "expire":
-      return state.archive && command.turn ? requestTurn(state.archive, command.turn, now) : null;
+      return expire(state, command, now);
     case "create archive":
       return createArchive(state);
     case "pack":
@@ -369,20 +399,34 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
   }
 }
 
+function expire(state: QueueState, command: ExpireCommand, now: number): number | null {
+  const { turn, startsDrain, recall } = command;
+  promoteDue(state, now);
+  if (startsDrain) startDrain(state, now);
+  if (recall !== undefined) return requestRecall(state, recall);
+  return state.archive && turn ? requestTurn(state.archive, turn, now) : null;
+}
+
 function work(state: QueueState, command: WorkCommand, now: number): WorkResult {
   const { worker, want, lease, isClosing = false } = command;
-  const { done, failed, back } = command.ends;
+  const { done, failed, back, started } = command.ends;
+  if (command.renumbers) state.renumbers = true;
   const ignored: number[] = [];
   for (const outcome of done) if (!complete(state, outcome, now)) ignored.push(outcome[0]);
   for (const outcome of failed) if (!fail(state, outcome, now)) ignored.push(outcome[0]);
-  for (const outcome of back) requeue(state, outcome, now);
+  for (const outcome of back) {
+    const isUnstarted = started !== undefined && outcome.length === 2;
+    if (requeue(state, outcome, now) && isUnstarted)
+      applyDeferred(state, outcome[0], outcome[1], now);
+  }
+  if (started !== undefined) confirmStarted(state, started);
   const request = { worker, want, isClosing, isRefill: done.length + failed.length > 0 };
   const [token, jobs] = leaseWithinLimits(state, request, now, (count) =>
     leaseJobs(state, count, lease, now),
   );
-  const { isPaused, hasObjects, limiter, cancelledNext: cancelled } = state;
+  const { isPaused, hasObjects, limiter, cancelledNext: cancelled, recalled } = state;
   const tasks = { hasTask: assignTask(state, now), hasObjects };
-  const control = { isPaused, isLimited: limiter !== undefined, cancelled, ignored };
+  const control = { isPaused, isLimited: limiter !== undefined, cancelled, recalled, ignored };
   return { token, jobs, wait: pollDelay(state, worker, now), ...control, ...tasks };
 }
 
@@ -401,6 +445,7 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
     return null;
   }
   state.addedAt = now;
+  promoteDue(state, now);
   if (!check?.taken.length) return jobs.map((job) => add(state, job, now));
   const taken = new Set<string | null>(check.taken);
   return jobs.map((job) => (taken.has(unpackJob(job)[1]) ? DUPLICATE : add(state, job, now)));
@@ -408,10 +453,11 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
 
 function editJob(
   state: QueueState,
-  { type, id, canWait, seen }: Extract<HeadCommand, { type: EditAction }>,
+  { type, id, canWait, seen, recall }: Extract<HeadCommand, { type: EditAction }>,
   now: number,
 ): EditResult {
   if (typeof id !== "string") throw unknownRequest("command", OPERATOR_COMMANDS);
+  if (recall === "after" && collectEdit(state, type, id)) return true;
   const job = find(state, id);
   if (seen && (job === undefined || !isAsSeen(describe(state, job), now, seen))) return false;
   const { archive } = state;
@@ -422,8 +468,11 @@ function editJob(
     freeRetiredId(state, id);
     return true;
   }
-  if (tokenOf(state, job) !== undefined)
+  if (tokenOf(state, job) !== undefined) {
+    if (type === "retry") return false;
+    if (recall === "before" && deferEdit(state, { action: type, id, job }, now)) return "deferred";
     return type === "cancel" && cancel(state, job, now) && "stopped";
+  }
   if (waits) return "wait";
   if (type === "retry") return retry(state, job, now);
   if (type === "cancel") return cancel(state, job, now);
@@ -439,7 +488,9 @@ function pollDelay(state: QueueState, worker: string, now: number): number {
 
 function untilReady(state: QueueState, now: number): number {
   const { isPaused, addedAt, archive } = state;
-  if (isPaused) return POLL_MS_MAX;
+  // Workers are notified of changes, but not of an assignment that expires.
+  const longest = nextTask(state, now) === null ? Number.POSITIVE_INFINITY : POLL_MS_MAX;
+  if (isPaused) return longest;
   if (awaitsTrial(state, now) || awaitsDueJobs(state, now)) return POLL_MS_MIN;
   const canLease = leasableBytes(state) > 0;
   if (canLease && hasNext(state)) return 0;
@@ -448,5 +499,6 @@ function untilReady(state: QueueState, now: number): number {
   // If the archived job is due already, some process is loading it.
   const archivedAt = Math.max(dueAt(archive?.floors.delayed), now + POLL_MS_MIN);
   const next = Math.min(dueAt(heapPeek(state, "later")), archivedAt, leasedUntil(state, now));
-  return Math.max(0, Math.min(next - now, POLL_MS_MAX, Math.max(idle, POLL_MS_MIN)));
+  const poll = idle < POLL_MS_MAX ? Math.max(idle, POLL_MS_MIN) : longest;
+  return Math.max(0, Math.min(next - now, poll));
 }

@@ -165,6 +165,16 @@ export function withFailure(stored: JobRecord, failure: Failure): JobRecord {
   return { ...record, failure, bytes: record.bytes - size(record.failure) + size(failure) };
 }
 
+/** Gives a job without a custom id its number as one, which is free again once it completes. */
+export function withNumericId(stored: JobRecord, job: number): JobRecord {
+  const record = unpackRecord(stored);
+  const content = readRecord(record);
+  const settings = { ...content.settings, id: String(job), keepId: 0 };
+  return typeof record === "string"
+    ? JSON.stringify({ ...content, settings })
+    : { ...record, settings };
+}
+
 /** Decodes a record. */
 export function readRecord(stored: JobRecord): JobContent {
   const record = unpackRecord(stored);

@@ -59,8 +59,32 @@ export function entryNumber(kind: number, key: number | string): number | undefi
   return typeof key === "number" && key % KINDS === kind ? (key - kind) / KINDS : undefined;
 }
 
-/** The expiry time of jobs leased by one command, and how many of them are still active. */
-export type Lease = readonly [until: number, jobs: number];
+/**
+ * The expiry time of jobs leased by one command, how many of them are still active, and whether
+ * those are known to have started.
+ */
+export type Lease = readonly [until: number, jobs: number, isConfirmed?: true];
+
+/** An edit that applies to an active job if its worker returns it; see `recall.ts`. */
+export interface RecalledEdit {
+  readonly action: "remove" | "cancel";
+  readonly id: string;
+  readonly job: number;
+  readonly token: number;
+  readonly at: number;
+  isApplied: boolean;
+}
+
+/** The latest drain, which also covers prefetched jobs. */
+export interface DrainMark {
+  /** It removes the jobs below this number that return from a lease up to this token. */
+  before: number;
+  token: number;
+  /** How many of those it has yet to report. */
+  uncounted: number;
+  /** Until this time its jobs keep their numbers, by which it finds them. */
+  until: number;
+}
 
 /** Cached totals of the active jobs; see `active-totals.ts`. */
 export interface ActiveTotals {
@@ -180,6 +204,12 @@ export interface QueueState {
   endedSeen?: number;
   /** The next position in the ring of cancelled deliveries. */
   cancelledNext?: number;
+  /** The token up to which leases have been recalled. */
+  recalled?: number;
+  recalledEdits?: RecalledEdit[];
+  drained?: DrainMark;
+  /** Whether returning jobs get new numbers. A member of 0.4.0 could not find them in the archive. */
+  renumbers?: true;
   /** How many ids of completed jobs have been removed. */
   freedIds?: number;
   limiter?: Limiter | undefined;
@@ -194,9 +224,15 @@ export interface QueueState {
 
 /**
  * A job's scheduling metadata. `stalls` counts consecutive lease expiries. `due` is the end of its
- * last delay.
+ * last delay. `isReturning` says that the job has yet to take a new place in line, at that time.
  */
-export type JobNote = readonly [priority: number, failures: number, stalls: number, due?: number];
+export type JobNote = readonly [
+  priority: number,
+  failures: number,
+  stalls: number,
+  due?: number,
+  isReturning?: 1,
+];
 
 const NO_NOTE: JobNote = [0, 0, 0];
 

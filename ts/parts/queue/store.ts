@@ -11,7 +11,9 @@ import { QueueConnection, type QueueKeyspace, type Transactor } from "./connecti
 import type { QueueCounts } from "./head-queries.ts";
 import { type NewJob, unpackJob } from "./job.ts";
 import type { AddResult, Assignment, IdCheck } from "./module.ts";
+import { Recaller } from "./recaller.ts";
 import { Sequencer } from "./sequencer.ts";
+import { DUPLICATE } from "./transitions.ts";
 
 /** The minimum interval between attempts to give the queue an archive. */
 const UPGRADE_INTERVAL_MS = 1_000;
@@ -28,6 +30,7 @@ export class QueueStore extends QueueConnection {
   readonly lookup: JobLookup = new JobLookup(this, this.archive, () => this.upgrade());
   readonly inbox: Inbox = new Inbox(this, this.archive, (isDoubted) => this.tryUpgrade(isDoubted));
   readonly cancellations: Cancellations = new Cancellations(this);
+  readonly recaller: Recaller = new Recaller(this, this.cancellations);
   /** Whether the head had an archive when it last answered. A restore can undo that. */
   private hasArchive = false;
   private readonly enableOrdering: (() => Promise<unknown>) | undefined;
@@ -125,12 +128,14 @@ export class QueueStore extends QueueConnection {
     }
   }
 
-  /** Moves the jobs in the inbox, and archived ones that are due, to where a listing finds them. */
+  /** Moves the jobs in the inbox, and those that are due, to where a listing finds them. */
   async catchUp(): Promise<void> {
     if (!(await this.emptyInbox())) return;
     for (let loads = 0; loads < DUE_LOADS_MAX; loads++) {
-      if (!(await this.view({ view: "archive" }))?.hasDueJobs) return;
-      if ((await this.archive.lock.run(this.loadDue)) !== "moved") return;
+      const view = await this.view({ view: "archive" });
+      if (view?.hasUnplacedJobs) await this.command({ type: "expire" });
+      else if (!view?.hasDueJobs) return;
+      else if ((await this.archive.lock.run(this.loadDue)) !== "moved") return;
     }
   }
 
@@ -150,13 +155,9 @@ export class QueueStore extends QueueConnection {
 
   /** Resolves when work may be available. Does not keep the process alive. */
   async untilWork(signal: AbortSignal, waiter: string | undefined): Promise<void> {
-    const options = { signal, interval: Number, ref: false };
-    await this.keyspace.waitFor(
-      HEAD_KEY,
-      waiter === undefined ? "wait" : { waiter },
-      (wait) => !wait,
-      options,
-    );
+    const query = waiter === undefined ? "wait" : { waiter };
+    const isAwaited = (wait: unknown) => !wait;
+    await this.keyspace.waitInBackground(HEAD_KEY, query, { signal, isAwaited, validFor: Number });
   }
 
   /** Starts the maintenance that the head has assigned to this process, if any. */
@@ -172,22 +173,35 @@ export class QueueStore extends QueueConnection {
     const { removals, openAdds } = this;
     const ids = customIds(jobs);
     const earlier = removals.size === 0 ? [] : ids.flatMap((id) => removals.get(id) ?? []);
-    if (ids.length > 0) earlier.push(this.admitCommitted());
-    const ready = earlier.length === 0 ? undefined : Promise.all(earlier);
-    const result = this.entering.run(ready, () => this.adds.add(jobs));
+    const committed = ids.length > 0 ? this.admitCommitted(ids) : undefined;
+    const ready = committed && Promise.all(earlier.concat(committed)).then(() => committed);
+    const result = this.entering.run(ready, (taken) =>
+      taken?.size ? this.addOthers(jobs, taken) : this.adds.add(jobs),
+    );
     const close = () => openAdds.delete(result);
     openAdds.add(result);
     result.then(close, close);
     return result;
   }
 
-  /** A job in the inbox owns its id, but the head can only reject a duplicate once it has the job. */
-  private async admitCommitted(): Promise<void> {
+  /**
+   * A job in the inbox owns its id, but the head can only reject a duplicate once it has the job.
+   * Returns the ids of the jobs that cannot move, as during a restore.
+   */
+  private async admitCommitted(ids: readonly string[]): Promise<ReadonlySet<string> | undefined> {
     try {
-      await (this.hasArchive ? this.inbox.drain() : this.emptyInbox());
+      const canMove = this.hasArchive || hasArchive(await this.view({ view: "archive" }));
+      if (canMove && (await this.inbox.drain())) return undefined;
+      return await this.inbox.ownedIds(ids, canMove);
     } catch (error) {
       throw notAdded(error);
     }
+  }
+
+  private async addOthers(jobs: readonly NewJob[], taken: ReadonlySet<unknown>): Promise<number[]> {
+    const isFree = (job: NewJob) => !taken.has(unpackJob(job)[1]);
+    const numbers = (await this.adds.add(jobs.filter(isFree))).values();
+    return jobs.map((job) => (isFree(job) ? (numbers.next().value as number) : DUPLICATE));
   }
 
   /** Runs `work` after the earlier adds. */

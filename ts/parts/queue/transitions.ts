@@ -27,6 +27,7 @@ import {
   stamp,
   unpackRecord,
   withFailure,
+  withNumericId,
 } from "./record.ts";
 import {
   entryKey,
@@ -62,7 +63,7 @@ export type FailedAttempt = readonly [
 
 /**
  * A job to requeue without counting an attempt. `isStalled`: its signal stopped its handler.
- * `delay`: its handler postponed it.
+ * `delay`: its handler postponed it. A job with neither has not started.
  */
 export type Return = readonly [job: number, token: number, isStalled?: boolean, delay?: number];
 
@@ -82,6 +83,8 @@ const STALLED_ERROR = "The processes that worked on it died, or stood still, one
 const CANCELLED_ERROR = describeFailure(new JobCancelledError());
 /** The jobs that one `drain` removes. */
 export const DRAINED_MAX = 10_000;
+/** A drain that makes no step for this long counts as abandoned. */
+const DRAIN_STEP_MS = 60_000;
 /** Bounds the housekeeping done by one command. */
 const STEPS_MAX = 1_000;
 const LEASED_BYTES_MAX = 4 * 1024 * 1024;
@@ -205,17 +208,40 @@ export function hasNext(state: QueueState): boolean {
   return heapTop !== undefined && heapTop < barrier;
 }
 
-/** Moves due jobs from the delayed heap to the ready heap. */
-function promoteDue(state: QueueState, now: number): void {
+/** Moves due jobs from the delayed heap to the ready heap. It precedes whatever joins the line. */
+export function promoteDue(state: QueueState, now: number): void {
   for (let step = 0; step < STEPS_MAX; step++) {
     const due = heapPeek(state, "later");
     if (due === undefined || rankOf(due) > now) return;
     heapRemove(state, "later");
-    makeReady(state, jobOf(due));
+    makeReady(state, takePlace(state, jobOf(due), now));
   }
 }
 
-/** Queues a job at the position given by its original priority and number. */
+/**
+ * Sends a returning job to the end of the line, so that it starves no other, and returns its number.
+ * The head and the archive order jobs by number, so it gets the next one, and keeps its id.
+ */
+function takePlace(state: QueueState, job: number, now: number): number {
+  const [priority, failures, stalls, due = 0, isReturning] = noteOf(state, job);
+  if (!isReturning) return job;
+  const { jobs, later, active, dead, archive, drained } = state;
+  const others = jobs - later - active - dead - 1 + (archive?.counts.waiting ?? 0);
+  const isDraining = drained !== undefined && job < drained.before && now < drained.until;
+  let number = job;
+  if (state.renumbers && others > 0 && job < state.next - 1 && !isDraining) {
+    const record = recordOf(state, job) as JobRecord;
+    const id = customIdOf(record);
+    drop(state, job);
+    if (id !== undefined) freeId(state, id);
+    number = state.next++;
+    insert(state, number, id === undefined ? withNumericId(record, job) : record, id ?? `${job}`);
+  }
+  setNote(state, number, [priority, failures, stalls, due]);
+  return number;
+}
+
+/** Queues a job at the position given by its priority and number. */
 export function makeReady(state: QueueState, job: number): void {
   heapInsert(state, "ready", PRIORITY_MAX - noteOf(state, job)[0], job);
 }
@@ -295,32 +321,42 @@ export function fail(state: QueueState, outcome: FailedAttempt, now: number): bo
   if (!release(state, job, token)) return false;
   state.failedAttemptsTotal = (state.failedAttemptsTotal ?? 0) + 1;
   const [priority, failures] = noteOf(state, job);
-  setNote(state, job, [priority, failures + 1, 0, now + (delay ?? 0)]);
+  setNote(state, job, [priority, failures + 1, 0, now + (delay ?? 0), 1]);
   if (stack !== undefined) keepFailure(state, job, { ...delivery, error, stack }, now);
   if (delay === null) addDead(state, job, error, now);
   else schedule(state, job, delay, now);
   return true;
 }
 
-/** Requeues a job without counting an attempt. */
-export function requeue(state: QueueState, outcome: Return, now: number): void {
+/** Requeues a job without counting an attempt. Only a postponed one loses its place. */
+export function requeue(state: QueueState, outcome: Return, now: number): boolean {
   const [job, token, isStalled, delay] = outcome;
   const delivery = isStalled && deliveryOf(state, job, now);
-  if (!release(state, job, token)) return;
+  if (!release(state, job, token)) return false;
   const [priority, failures, stalls, due = 0] = noteOf(state, job);
-  if (delay !== undefined) setNote(state, job, [priority, failures, 0, now + delay]);
-  else if (isStalled) setNote(state, job, [priority, failures, stalls + 1, due]);
+  if (delay !== undefined) {
+    setNote(state, job, [priority, failures, 0, now + delay, 1]);
+    schedule(state, job, delay, now);
+    return true;
+  }
+  if (isStalled) setNote(state, job, [priority, failures, stalls + 1, due]);
   if (!isStalled || stalls + 1 < STALLS_MAX) {
-    schedule(state, job, delay ?? 0, now);
-    return;
+    makeReady(state, job);
+    return true;
   }
   keepFailure(state, job, { ...delivery, error: STALLED_ERROR }, now);
   addDead(state, job, STALLED_ERROR, now);
+  return true;
 }
 
+/** Queues a returning job after a delay. */
 function schedule(state: QueueState, job: number, delay: number, now: number): void {
-  if (delay > 0) heapInsert(state, "later", now + delay, job);
-  else makeReady(state, job);
+  if (delay > 0) {
+    heapInsert(state, "later", now + delay, job);
+    return;
+  }
+  promoteDue(state, now);
+  makeReady(state, takePlace(state, job, now));
 }
 
 /** Returns what a failure keeps of an active job's delivery. */
@@ -355,8 +391,8 @@ function release(state: QueueState, job: number, token: number): boolean {
   entries.delete(key);
   entries.delete(entryKey(KIND.progress, job));
   countReleased(state, storedBytes(entries.get(entryKey(KIND.record, job)) as JobRecord));
-  const [until, jobs] = leases.get(token) ?? [0, 0];
-  if (jobs > 1) leases.set(token, [until, jobs - 1]);
+  const [until, jobs, isConfirmed] = leases.get(token) ?? [0, 0];
+  if (jobs > 1) leases.set(token, isConfirmed ? [until, jobs - 1, true] : [until, jobs - 1]);
   else leases.delete(token);
   return true;
 }
@@ -366,7 +402,8 @@ export function renew(state: QueueState, tokens: readonly number[], until: numbe
   const { leases } = state;
   return tokens.filter((token) => {
     const lease = leases.get(token);
-    if (lease !== undefined) leases.set(token, [until, lease[1]]);
+    if (lease !== undefined)
+      leases.set(token, lease[2] ? [until, lease[1], true] : [until, lease[1]]);
     return lease === undefined;
   });
 }
@@ -428,9 +465,15 @@ function hasFinished(state: QueueState, job: number): boolean {
   return state.entries.has(entryKey(KIND.grave, job)) || heapFind(state, "kept", job) !== undefined;
 }
 
+/** Keeps the existing jobs from getting new numbers, by which they would escape a drain. */
+export function startDrain(state: QueueState, now: number): void {
+  const token = state.drained?.token ?? 0;
+  state.drained = { before: state.next, token, uncounted: 0, until: now + DRAIN_STEP_MS };
+}
+
 /**
  * Removes up to `DRAINED_MAX` waiting and delayed jobs with numbers below `before`, and returns how
- * many. `isLast` says that the archive has no such jobs.
+ * many, with the returned ones that it has removed since. `isLast` says that the archive has no such jobs.
  */
 export function drain(state: QueueState, before: number, isLast: boolean, now: number): number {
   let count = 0;
@@ -444,14 +487,19 @@ export function drain(state: QueueState, before: number, isLast: boolean, now: n
   if (isLast && count < DRAINED_MAX && state.stop === 0) {
     state.head = Math.max(state.head, Math.min(before, state.next));
   }
-  return count;
+  const { drained = { before: 0, token: 0, uncounted: 0 } } = state;
+  const covered = before >= drained.before ? { before, token: state.token } : drained;
+  // A drain with a higher bound may still be running.
+  const isOver = isLast && count < DRAINED_MAX && before >= drained.before;
+  state.drained = { ...covered, uncounted: 0, until: isOver ? 0 : now + DRAIN_STEP_MS };
+  return count + drained.uncounted;
 }
 
 /** Requeues a dead job. Returns `false` if the job is not dead. */
 export function retry(state: QueueState, job: number, now: number): boolean {
   if (!removeDead(state, job)) return false;
-  setNote(state, job, [noteOf(state, job)[0], 0, 0, now]);
-  makeReady(state, job);
+  setNote(state, job, [noteOf(state, job)[0], 0, 0, now, 1]);
+  schedule(state, job, 0, now);
   return true;
 }
 

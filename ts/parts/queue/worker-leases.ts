@@ -1,6 +1,6 @@
 /** A worker's leases, and the jobs that it runs under them. */
 import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
-import { checkDuration } from "../../base/validation.ts";
+import { checkDelay } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { readRecord, type Settings } from "./record.ts";
 import type { LeasedJob } from "./transitions.ts";
@@ -35,7 +35,7 @@ export interface Job<Data = unknown> {
    * Makes the job run again later instead of completing when the handler returns, without using an
    * attempt: `return job.postpone(5_000)`.
    *
-   * @param delay - The milliseconds from the handler's return to the next run.
+   * @param delay - The milliseconds from the handler's return to the next run. A negative one is 0.
    * @throws `INVALID_OPTION`, also for a timestamp.
    */
   readonly postpone: (delay: number) => void;
@@ -61,6 +61,8 @@ export class JobLease {
   readonly since: number = performance.now();
   until: number;
   isLost = false;
+  /** Whether the queue has been told that the remaining jobs have started. */
+  isConfirmed = false;
   private isOverdue = false;
   /** The number of unfinished jobs. */
   private left: number;
@@ -113,7 +115,9 @@ export class JobLease {
 export class WorkerLeases {
   private readonly lease: number;
   private readonly renew: (tokens: readonly number[]) => Promise<readonly number[] | undefined>;
-  private readonly checkTimer: NodeJS.Timeout;
+  /** Runs only while there are leases. */
+  private checkTimer: NodeJS.Timeout | undefined;
+  private isClosed = false;
   private expiryTimer: NodeJS.Timeout | undefined;
   private all: JobLease[] = [];
 
@@ -121,14 +125,16 @@ export class WorkerLeases {
   constructor(lease: number, renew: WorkerLeases["renew"]) {
     this.lease = lease;
     this.renew = renew;
-    // Only the node keeps the process alive.
-    this.checkTimer = setInterval(() => void this.check(), lease / CHECKS_PER_LEASE).unref();
   }
 
   /** Tracks a lease that was requested at `requestedAt`. */
   add(token: number, jobs: number, requestedAt: number): JobLease {
     const held = new JobLease(token, jobs, requestedAt + this.lease * LEASE_SAFE_RATIO);
     this.all.push(held);
+    if (this.checkTimer === undefined && !this.isClosed) {
+      // Only the node keeps the process alive.
+      this.checkTimer = setInterval(() => void this.check(), this.lease / CHECKS_PER_LEASE).unref();
+    }
     return held;
   }
 
@@ -137,8 +143,14 @@ export class WorkerLeases {
     held.extend(requestedAt + this.lease * LEASE_SAFE_RATIO);
   }
 
+  /** Returns the leases that the queue may still take for prefetched. */
+  unconfirmed(): JobLease[] {
+    return this.all.filter((held) => !held.isOver && !held.isConfirmed);
+  }
+
   /** Stops the timers. */
   close(): void {
+    this.isClosed = true;
     clearInterval(this.checkTimer);
     clearTimeout(this.expiryTimer);
   }
@@ -164,6 +176,10 @@ export class WorkerLeases {
   private async check(): Promise<void> {
     const now = performance.now();
     this.expire(now);
+    if (this.all.length === 0) {
+      clearInterval(this.checkTimer);
+      this.checkTimer = undefined;
+    }
     const old = this.all.filter(({ until }) => until - now < this.lease / 2);
     if (old.length === 0) return;
     const lost = await this.renew(old.map(({ token }) => token));
@@ -218,8 +234,7 @@ export class JobRun<Data> {
   }
 
   postpone(delay: number): void {
-    const checked = checkDuration("delay of postpone", delay, 0);
-    this.postponedBy = checked;
+    this.postponedBy = checkDelay("delay of postpone", delay);
   }
 
   /** Ends the run. With a `reason`, the handler has not returned, and its signal aborts. */

@@ -11,6 +11,7 @@ export class OutcomeBatch<Data> implements JobOutcomes {
   readonly done: Completion[] = [];
   readonly failed: FailedAttempt[] = [];
   readonly back: Return[] = [];
+  readonly started: number[] = [];
   readonly events: PendingEvent<Data>[] = [];
   bytes = 0;
 }
@@ -43,7 +44,7 @@ export class PendingOutcomes<Data> {
   /** Returns the batch of a failed command, to report it again. */
   repeat(batch: OutcomeBatch<Data>, mayBeApplied: boolean): void {
     if (mayBeApplied) for (const event of batch.events) event.isRepeated = true;
-    if (batch.done.length + batch.failed.length + batch.back.length > 0)
+    if (batch.done.length + batch.failed.length + batch.back.length + batch.started.length > 0)
       this.batches.unshift(batch);
   }
 }

@@ -15,6 +15,7 @@ import {
 } from "./errors.ts";
 import { retryDelay } from "./job.ts";
 import type { QueueCommand, WorkResult } from "./module.ts";
+import { PREFETCH_TIMEOUT_MS, RECALL_TIMEOUT_MS } from "./recaller.ts";
 import { bytesOf, toRecord } from "./record.ts";
 import type { Completion, LeasedJob } from "./transitions.ts";
 import { type FailureLog, type QueueWorkerEvents, WorkerEvents } from "./worker-events.ts";
@@ -33,6 +34,8 @@ export interface WorkerPorts {
   readonly lease: number;
   readonly log: FailureLog;
   readonly cancellations: Cancellations;
+  /** Whether no member runs 0.4.0. */
+  isUpgraded(): boolean;
   command<Answer>(command: QueueCommand): Promise<Answer>;
   /** Sends the adds that this process has batched. */
   flushAdds(): void;
@@ -48,8 +51,6 @@ export interface WorkerPorts {
 /** A worker prefetches as many jobs as it can run in this time. */
 const PREFETCH_MS = 10;
 const PREFETCH_MAX = 1_000;
-/** Leased jobs that have not started after this time are returned to the queue. */
-export const PREFETCH_TIMEOUT_MS = 100;
 /** The maximum number of commands in flight. More would make the batches smaller. */
 const IN_FLIGHT_MAX = 2;
 /** What a failure makes the head write besides the job and the stack: its error and progress. */
@@ -62,7 +63,8 @@ const BUSY_MS = 5;
  * Runs a queue's jobs in this process. Created by `Queue.work`.
  *
  * One command reports a batch of outcomes and requests more jobs. Short jobs are prefetched so that
- * the round trip does not limit throughput, and are returned if they do not start soon.
+ * the round trip does not limit throughput, and are returned if they do not start soon, or if the
+ * queue recalls them (`recall.ts`).
  *
  * A listener that throws or rejects causes an `error` event. Failures and errors without a listener
  * are logged, and never thrown.
@@ -85,6 +87,9 @@ export class QueueWorker<Data = unknown>
   private isLimited = false;
   /** Whether a closing worker has yet to give up its place among them. */
   private mustLeave = false;
+  /** The token up to which the queue has recalled leases, and whether the answer is still due. */
+  private recalled = 0;
+  private mustAnswer = false;
   /** The number of jobs requested by commands in flight. */
   private requested = 0;
   private inFlight = 0;
@@ -117,7 +122,10 @@ export class QueueWorker<Data = unknown>
     super();
     this.ports = ports;
     this.events = new WorkerEvents(this as EventEmitter, ports.log);
-    this.stopListening = ports.cancellations.listen((deliveries) => this.cancel(deliveries));
+    this.stopListening = ports.cancellations.listen(({ deliveries, recalled }) => {
+      this.cancel(deliveries);
+      this.heed(recalled);
+    });
     // Otherwise the handler would inherit the async context of the request that last added a job.
     this.handler = AsyncResource.bind(handler);
     this.concurrency = concurrency;
@@ -168,7 +176,7 @@ export class QueueWorker<Data = unknown>
 
   /** The number of additional jobs that the worker can take. */
   private get capacity(): number {
-    if (this.closing !== undefined) return 0;
+    if (this.closing !== undefined || this.mustAnswer) return 0;
     // A prefetched job would count against a limit without running.
     const ahead = Math.min(
       this.isLimited ? 0 : PREFETCH_MAX,
@@ -211,8 +219,13 @@ export class QueueWorker<Data = unknown>
     const requestedAt = performance.now();
     let result: WorkResult | undefined;
     try {
-      const report = { done: ends.done, failed: ends.failed, back: ends.back };
-      const request = { want, lease, worker, isClosing };
+      const report = {
+        done: ends.done,
+        failed: ends.failed,
+        back: ends.back,
+        started: ends.started,
+      };
+      const request = { want, lease, worker, isClosing, renumbers: this.ports.isUpgraded() };
       result = await this.ports.command<WorkResult>({ type: "work", ends: report, ...request });
       this.failingSince = undefined;
     } catch (error) {
@@ -224,6 +237,7 @@ export class QueueWorker<Data = unknown>
       this.isLimited = result.isLimited;
       if (result.jobs.length > 0) this.take(result, requestedAt);
       this.ports.cancellations.seen(result.cancelled ?? 0);
+      // A caller or leader of 0.4.0 recalls nothing when it pauses.
       if (result.isPaused) this.returnPrefetched();
       if (ends.events.length > 0) this.events.emit(ends.events, result.ignored);
       const maintenance = this.ports.maintain(result);
@@ -233,6 +247,7 @@ export class QueueWorker<Data = unknown>
       }
       this.schedule();
     }
+    this.heed(result?.recalled);
     if (!this.expectsJobs && this.inFlight === 0) this.idle(BUSY_MS);
     this.finishClosing();
   }
@@ -242,8 +257,28 @@ export class QueueWorker<Data = unknown>
     for (const job of jobs) this.prefetched.push([job, held]);
     // After a very late reply, the lease is about to expire.
     if (this.closing !== undefined || performance.now() > held.until) this.returnPrefetched();
-    this.startJobs();
+    this.fillSlots();
+    // A recall may have given up on a reply that is this late.
+    const isLate = held.since - requestedAt > RECALL_TIMEOUT_MS - PREFETCH_TIMEOUT_MS;
+    if (isLate || token <= this.recalled) this.mustAnswer = true;
     this.armPrefetchTimer();
+  }
+
+  /** Answers a recall: returns the prefetched jobs, and confirms that the others have started. */
+  private heed(recalled = 0): void {
+    if (recalled > this.recalled) {
+      this.recalled = recalled;
+      this.mustAnswer ||= this.leases.unconfirmed().some(({ token }) => token <= recalled);
+    }
+    // Jobs requested by commands in flight would overtake the returned ones.
+    if (!this.mustAnswer || (this.requested > 0 && this.prefetched.length > 0)) return;
+    this.mustAnswer = false;
+    this.returnPrefetched();
+    for (const held of this.leases.unconfirmed()) {
+      held.isConfirmed = true;
+      this.outcomes.batchFor().started.push(held.token);
+    }
+    this.schedule();
   }
 
   private async wakeAfter(maintenance: Promise<void>): Promise<void> {
@@ -257,6 +292,10 @@ export class QueueWorker<Data = unknown>
   }
 
   private startJobs(): void {
+    if (!this.mustAnswer) this.fillSlots();
+  }
+
+  private fillSlots(): void {
     while (this.runs.size < this.concurrency) {
       const [, first] = this.prefetched[0] ?? [];
       if (first === undefined) return;
@@ -361,7 +400,7 @@ export class QueueWorker<Data = unknown>
     const [number, failures, record] = taken;
     if (this.isNodeClosing) {
       // A failure during shutdown is often not the job's fault.
-      this.outcomes.batchFor().back.push([number, held.token]);
+      this.outcomes.batchFor().back.push([number, held.token, false]);
       return;
     }
     const [delay, stack] = [retryDelay(thrown, failures + 1, settings), describeStack(thrown)];
@@ -411,7 +450,11 @@ export class QueueWorker<Data = unknown>
       this.outcomes.batchFor().back.push([number, held.token]);
       held.end();
     }
-    if (this.prefetched.length > 0) this.schedule();
+    if (this.prefetched.length === 0) return;
+    this.schedule();
+    // The returned jobs are available again.
+    this.expectsJobs = true;
+    this.wakes++;
     this.prefetched = [];
   }
 

@@ -11,8 +11,16 @@ import { type QueueConnection, TERMINAL_CODES } from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
 import { type JobOptions, newJob, unpackJob } from "../job.ts";
 import { bytesOf } from "../record.ts";
-import { type Archive, hasArchive, type Step } from "./archive.ts";
-import { deleteOf, type InboxJob, type InboxKey, type QueueKey, type Write } from "./keys.ts";
+import { type Archive, hasArchive } from "./archive.ts";
+import {
+  CANCELLED_KEY,
+  deleteOf,
+  type InboxJob,
+  type InboxKey,
+  inboxKeyOf,
+  type Summary,
+  type Write,
+} from "./keys.ts";
 import { MOVE_BYTES_MAX, MOVE_KEYS_MAX } from "./moves.ts";
 
 /** The polling interval doubles from the first bound to the second. */
@@ -26,6 +34,14 @@ const COLLECTING_MS_MIN = 100;
 const COLLECTING_FACTOR = 10;
 /** How long a producer polls after preparing a job. Its transaction may still be retrying. */
 const EXPECTING_MS = 10_000;
+/** Bounds the memory of a pass. A larger inbox is sorted in parts. */
+const SORTED_MAX = 100_000;
+
+/** A job's key in the inbox, and the key that gives its order, size and delay. */
+interface Entry {
+  readonly key: InboxKey;
+  readonly place: InboxKey;
+}
 
 /** The numbers of jobs in the inbox. */
 export interface InboxCounts {
@@ -39,10 +55,11 @@ export class Inbox {
   private readonly archive: Archive;
   private readonly isReady: (isDoubted: boolean) => Promise<boolean>;
   private sequence = 0;
-  /** The time in the latest key that a caller has waited for. */
-  private wantedUntil = 0;
   private collectingMs = COLLECTING_MS_MIN;
-  private isWatching = false;
+  private watching: AbortController | undefined;
+  /** The latest pass, and the one that has yet to start listing, which callers can join. */
+  private passes: Promise<unknown> = Promise.resolve();
+  private nextPass: Promise<boolean> | undefined;
   private expectsUntil = 0;
   private interval = POLL_MS_MAX;
   private timer: NodeJS.Timeout | undefined;
@@ -65,7 +82,7 @@ export class Inbox {
     const customId = id === random ? [] : [id as string];
     // Microseconds also order the jobs of a process's other handles.
     this.sequence = Math.max(this.sequence + 1, Math.floor(performance.now() * 1000));
-    const key: InboxKey = [
+    const place: InboxKey = [
       "inbox",
       Date.now(),
       this.sequence,
@@ -81,17 +98,46 @@ export class Inbox {
       this.interval = POLL_MS_MIN;
     }
     this.schedule();
-    return [key, { type: "enqueue", job }];
+    // A leader of 0.4.0 would let the later of two jobs overwrite the key of their id.
+    if (id === random || !this.connection.isUpgraded) return [place, { type: "enqueue", job }];
+    return [inboxKeyOf(id as string), { type: "enqueue", job, place }];
   }
 
-  /** Starts or stops the polling that workers need. It also detects the end of a restore. */
+  /** Starts or stops the checks that workers need. They also detect the end of a restore. */
   setWatching(isWatching: boolean): void {
-    this.isWatching = isWatching;
-    this.schedule();
+    if (isWatching === (this.watching !== undefined)) return;
+    this.watching?.abort("over");
+    this.watching = isWatching ? new AbortController() : undefined;
+    if (this.watching !== undefined) void this.watch(this.watching.signal);
+  }
+
+  /** Checks the inbox after any key of the queue has changed, at most once per `POLL_MS_MAX`. */
+  private async watch(signal: AbortSignal): Promise<void> {
+    let isDone = false;
+    const wait = {
+      signal,
+      scope: "keyspace",
+      isAwaited: () => false,
+      validFor: () => (isDone ? Number.POSITIVE_INFINITY : 0),
+      afterQuery: async () => {
+        isDone = await this.check(true);
+        await pause(POLL_MS_MAX, signal, true);
+      },
+    } as const;
+    while (!signal.aborted) {
+      try {
+        // Any key would do, and this one is cheap to read.
+        await this.connection.keyspace.waitInBackground(CANCELLED_KEY, "summary", wait);
+      } catch (error) {
+        if (isTerminal(error)) break;
+        await pause(POLL_MS_MAX, signal, true);
+      }
+    }
+    if (this.watching?.signal === signal) this.watching = undefined;
   }
 
   private schedule(): void {
-    const isWanted = this.isWatching || performance.now() < this.expectsUntil;
+    const isWanted = performance.now() < this.expectsUntil;
     if (!isWanted || this.isPolling || this.timer !== undefined) return;
     this.timer = setTimeout(() => void this.poll(), this.interval).unref();
   }
@@ -101,19 +147,43 @@ export class Inbox {
     this.isPolling = true;
     this.interval = Math.min(2 * this.interval, POLL_MS_MAX);
     try {
-      // A restore may have replaced the head with one that has no archive.
-      const isSlow = this.interval === POLL_MS_MAX;
-      if (await this.isReady(isSlow)) {
-        if (isSlow) await this.archive.recover();
-        await this.drain(true);
-      }
+      await this.check(this.interval === POLL_MS_MAX);
     } catch (error) {
-      if (error instanceof RaftKVError && TERMINAL_CODES.has(error.code)) {
-        [this.isWatching, this.expectsUntil] = [false, 0];
-      }
+      if (isTerminal(error)) this.expectsUntil = 0;
     }
     this.isPolling = false;
     this.schedule();
+  }
+
+  /** Empties the inbox, and with `isThorough` follows up on a restore. Returns whether all is done. */
+  private async check(isThorough: boolean): Promise<boolean> {
+    // A restore may have replaced the head with one that has no archive.
+    if (!(await this.isReady(isThorough))) return false;
+    const isRestoring = isThorough && (await this.archive.isRestoring());
+    if (isRestoring) await this.archive.recover();
+    return (await this.drain(true)) && !isRestoring;
+  }
+
+  private async *entries(): AsyncGenerator<Entry, void> {
+    const range = { prefix: ["inbox"], limit: MOVE_KEYS_MAX, query: "summary" } as const;
+    for await (const { key, value } of this.connection.scan<InboxKey, Summary>(range)) {
+      yield { key, place: value.place ?? key };
+    }
+  }
+
+  /** Returns those ids that belong to a job in the inbox. Only listing finds generated ones. */
+  async ownedIds(ids: readonly string[], canList: boolean): Promise<Set<string>> {
+    const owned = new Set<string>();
+    if (canList) {
+      const wanted = new Set(ids);
+      for await (const { key } of this.entries()) {
+        if (wanted.has(key[6] ?? key[3])) owned.add(key[6] ?? key[3]);
+      }
+      return owned;
+    }
+    const find = (id: string) => this.connection.query("summary", inboxKeyOf(id));
+    const found = await Promise.all(ids.map(find));
+    return new Set(ids.filter((_, at) => found[at] !== undefined));
   }
 
   /** Counts the jobs in the inbox, except for those that a move will drop as duplicates. */
@@ -122,9 +192,8 @@ export class Inbox {
     const count = (key: InboxKey) =>
       counts[key[5] > 0 && key[1] + key[5] > Date.now() ? "delayed" : "waiting"]++;
     const byId = new Map<string, InboxKey>();
-    const range = { prefix: ["inbox"], limit: MOVE_KEYS_MAX };
     let left = COUNTED_MAX;
-    for await (const { key } of this.connection.scan<InboxKey>(range)) {
+    for await (const { place: key } of this.entries()) {
       const id = key[6];
       if (id === undefined) count(key);
       else if (!byId.has(id)) byId.set(id, key);
@@ -146,48 +215,97 @@ export class Inbox {
     return hasArchivedIds ? [...inHead, ...(await this.archive.findIds(ids))] : inHead;
   }
 
-  /** Moves the jobs that were committed before this call, unless a restore is in progress. */
-  async drain(isPoll = false): Promise<void> {
-    const { archive, connection } = this;
-    const range = { prefix: ["inbox"], reverse: true, limit: 1 };
-    let last: InboxKey | undefined;
-    for await ({ key: last } of this.connection.scan<InboxKey>(range)) break;
-    if (last === undefined) return;
+  /** Moves the jobs that were committed before this call. Returns `false` if a restore is in the way. */
+  async drain(isPoll = false): Promise<boolean> {
+    const { connection } = this;
+    if ((await connection.scan({ prefix: ["inbox"], limit: 1 }).next()).done) return true;
     const view = isPoll ? await connection.view({ view: "archive" }) : undefined;
     if (view?.hasArchivedWaiting) await pause(this.collectingMs, undefined, true);
+    if (this.nextPass === undefined) {
+      this.nextPass = this.passes.then(() => this.pass());
+      this.passes = this.nextPass.catch(() => {});
+    }
+    return this.nextPass;
+  }
+
+  /** Lists the inbox during its first turn, and moves those jobs in the order of their preparation. */
+  private async pass(): Promise<boolean> {
+    const { archive } = this;
+    const { nextPass } = this;
     const since = performance.now();
-    // Jobs move in key order, so each move brings this one closer, and it is the last to go.
-    while ((await connection.query("summary", last)) !== undefined) {
-      this.wantedUntil = Math.max(this.wantedUntil, last[1]);
-      const step = await archive.lock.run(this.moveFirst);
+    const close = () => {
+      if (this.nextPass === nextPass) this.nextPass = undefined;
+    };
+    const entries = this.entries();
+    let left: Entry[] = [];
+    let isListed = false;
+    const step = async (): Promise<boolean> => {
+      close();
+      if (left.length === 0) {
+        left = await sortedPart(entries);
+        isListed = left.length < SORTED_MAX;
+      }
+      return left.length === 0 || this.moveFirst(left);
+    };
+    try {
+      // Each step takes jobs from the list, or fails to move, which `Archive` bounds.
+      while (!isListed || left.length > 0) if (!(await archive.lock.run(step))) return false;
+      return true;
+    } finally {
+      close();
       const collectingMs = COLLECTING_FACTOR * (performance.now() - since);
       this.collectingMs = Math.min(POLL_MS_MAX, Math.max(COLLECTING_MS_MIN, collectingMs));
-      if (step === "idle" || (step === "outdated" && (await archive.isRestoring()))) return;
     }
   }
 
-  private readonly moveFirst = async (): Promise<Step> => {
-    const { archive, connection, wantedUntil } = this;
+  /** Moves the first jobs and takes them from the list. Returns `false` if no move can commit. */
+  private async moveFirst(left: Entry[]): Promise<boolean> {
+    const { archive, connection } = this;
     const view = await archive.makeRoom();
-    if (!hasArchive(view)) return "idle";
-    const keys: QueueKey[] = [];
-    let bytes = 0;
-    const range = { prefix: ["inbox"], limit: MOVE_KEYS_MAX };
-    for await (const { key } of connection.scan<InboxKey>(range)) {
-      // Another process has moved the wanted jobs.
-      if (keys.length === 0 && key[1] > wantedUntil) break;
-      bytes += key[4];
-      if (keys.length > 0 && bytes > MOVE_BYTES_MAX) break;
-      if (keys.push(key) === MOVE_KEYS_MAX) break;
+    if (!hasArchive(view)) return false;
+    const first = firstOf(left);
+    const read = async ({ key, place }: Entry) => {
+      const value = await connection.query<InboxJob>("value", key);
+      // Another process may have moved the job, and a newer one may have the key.
+      return value !== undefined && (value.place ?? key)[3] === place[3] ? [{ key, value }] : [];
+    };
+    const found = (await Promise.all(first.map(read))).flat();
+    if (found.length > 0) {
+      const jobs = found.map(({ value: { job, addedAt } }) => ({ job, addedAt }));
+      const taken = new Set(view.idsVersion === 0 ? [] : await archive.takenIds(jobs.map(idOf)));
+      const added = firstOfEachId(jobs).filter((job) => !taken.has(idOf(job)));
+      const deletes = found.map(({ key }) => deleteOf(key));
+      const step = await archive.move(view, { added }, deletes);
+      if (step !== "moved") return !(await archive.isRestoring());
     }
-    if (keys.length === 0) return "idle";
-    const values = await Promise.all(keys.map((key) => connection.query<InboxJob>("value", key)));
-    const jobs = values.filter((value) => value !== undefined);
-    if (jobs.length === 0) return "outdated";
-    const taken = new Set(view.idsVersion === 0 ? [] : await archive.takenIds(jobs.map(idOf)));
-    const added = firstOfEachId(jobs).filter((job) => !taken.has(idOf(job)));
-    return archive.move(view, { added }, keys.map(deleteOf));
-  };
+    left.splice(0, first.length);
+    return true;
+  }
+}
+
+function isTerminal(error: unknown): boolean {
+  return error instanceof RaftKVError && TERMINAL_CODES.has(error.code);
+}
+
+/** Takes up to `SORTED_MAX` entries, and sorts them by time and sequence. */
+async function sortedPart(entries: AsyncGenerator<Entry, void>): Promise<Entry[]> {
+  const part: Entry[] = [];
+  while (part.length < SORTED_MAX) {
+    const next = await entries.next();
+    if (next.done) break;
+    part.push(next.value);
+  }
+  return part.sort(({ place: a }, { place: b }) => a[1] - b[1] || a[2] - b[2]);
+}
+
+/** Returns the first entries, as many as one move can take. */
+function firstOf(entries: readonly Entry[]): Entry[] {
+  let bytes = 0;
+  const end = entries.findIndex(({ place }, at) => {
+    bytes += place[4];
+    return at === MOVE_KEYS_MAX || (at > 0 && bytes > MOVE_BYTES_MAX);
+  });
+  return entries.slice(0, end < 0 ? undefined : end);
 }
 
 function idOf({ job }: InboxJob): string {
@@ -195,8 +313,8 @@ function idOf({ job }: InboxJob): string {
 }
 
 /**
- * Keeps the job that was committed first among those with one id. Key order only breaks ties: it
- * tells when a job was prepared, by its producer's clock.
+ * Keeps the earliest among the jobs with one id. There are several only if their producer or a
+ * member runs 0.4.0.
  */
 function firstOfEachId(jobs: readonly InboxJob[]): InboxJob[] {
   const owners = new Map<string, InboxJob>();

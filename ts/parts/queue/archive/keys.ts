@@ -7,6 +7,7 @@
  * | `[state, rank, first job, bytes]` | A `Segment`. Listing a state yields its jobs in order |
  * | `["id", id]` | The key of the job's segment, or nothing but a TTL once the job has completed |
  * | `["inbox", time, sequence, random, bytes, delay, id?]` | A job added by a transaction, not yet moved to the head |
+ * | `inboxKeyOf(id)` | The same for a job with a custom id |
  * | `"cancelled"` | Changes when an active job is cancelled, to notify the workers |
  * | `"restore"` | The negated start time of a restore, or the time at which it finished |
  *
@@ -16,7 +17,7 @@
 import type { CommandContext } from "../../../node/core-api.ts";
 import { unknownRequest } from "../../unknown-request.ts";
 import { bytesOfAll, type NewJob, PRIORITY_MAX, unpackJob } from "../job.ts";
-import { customIdOf, type JobRecord, keepIdOf, readRecord } from "../record.ts";
+import { customIdOf, JOB_BYTES_MAX, type JobRecord, keepIdOf, readRecord } from "../record.ts";
 import { type JobState, type Segment, segmentBytes } from "../segment.ts";
 
 export const HEAD_KEY = "queue";
@@ -26,7 +27,10 @@ export const CANCELLED_KEY = "cancelled";
 /** The key of a segment. */
 export type SegmentKey = readonly [state: JobState, rank: number, first: number, bytes: number];
 
-/** The key of a job in the inbox. `time` is that of the producer's clock. 0.4.0 omits the id. */
+/**
+ * The key of a job in the inbox. `time` is that of the producer's clock. 0.4.0 omits the id. A job
+ * under `inboxKeyOf` has this as its `place` instead.
+ */
 export type InboxKey = readonly [
   table: "inbox",
   time: number,
@@ -51,6 +55,7 @@ export interface Archived {
 export interface InboxJob {
   readonly job: NewJob;
   readonly addedAt: number;
+  readonly place?: InboxKey;
 }
 
 /** A value under one of these keys. */
@@ -60,8 +65,8 @@ export type SideValue = Archived | InboxJob | number;
 export type SideCommand =
   | { readonly type: "put"; readonly value: Archived; readonly endsAt: number | undefined }
   | { readonly type: "delete" }
-  /** Stores a job in the inbox and returns its id. */
-  | { readonly type: "enqueue"; readonly job: NewJob }
+  /** Stores a job in the inbox, unless the key has one, and returns its id. */
+  | { readonly type: "enqueue"; readonly job: NewJob; readonly place?: InboxKey }
   /** On `RESTORE_KEY`: declares an interrupted restore finished. */
   | { readonly type: "finish restore" }
   /** On `RESTORE_KEY`: throws `OUTDATED` unless the key has this value. */
@@ -71,6 +76,8 @@ export type SideCommand =
 export interface Summary {
   readonly version: number;
   readonly jobs: number;
+  /** See `InboxKey`. */
+  readonly place?: InboxKey | undefined;
 }
 
 /** The state of `RESTORE_KEY`. */
@@ -91,6 +98,14 @@ export function segmentKey(segment: Segment): SegmentKey {
 /** Returns the key of a custom id, or of a job number as a string. */
 export function idKey(id: string): QueueKey {
   return ["id", id];
+}
+
+/**
+ * Returns the inbox key of a custom id. Transactions with the same id meet there, so the first to
+ * commit owns it. To 0.4.0 it looks like the key of a late job of the largest size.
+ */
+export function inboxKeyOf(id: string): InboxKey {
+  return ["inbox", Number.MAX_SAFE_INTEGER, 0, "", JOB_BYTES_MAX, 0, id];
 }
 
 /** Returns the ids for which a segment has id keys. */
@@ -143,8 +158,10 @@ export function sideCommand(
       return [null, command.value];
     case "delete":
       return [null, undefined];
-    case "enqueue":
-      return [unpackJob(command.job)[1], { job: command.job, addedAt: context.now }];
+    case "enqueue": {
+      const { job, place } = command;
+      return [unpackJob(job)[1], before ?? { job, addedAt: context.now, ...(place && { place }) }];
+    }
     case "finish restore":
       return [null, typeof before === "number" ? Math.abs(before) : before];
     case "expect":
@@ -161,8 +178,8 @@ export function sideQuery(value: SideValue, query: unknown, now: number): unknow
   if (typeof value === "number")
     return { restoredAt: value, age: now - Math.abs(value) } as RestoreMark;
   if (query === "value") return value;
-  const { version, segment } = value as Archived;
-  return { version, jobs: segment?.records.length ?? 0 } satisfies Summary;
+  const { version, segment, place } = value as Archived & InboxJob;
+  return { version, jobs: segment?.records.length ?? 0, ...(place && { place }) } satisfies Summary;
 }
 
 /** Returns a value's approximate size. */

@@ -10,7 +10,7 @@ import { isNumericId, PRIORITY_MAX } from "../job.ts";
 import { customIdOf, type JobRecord } from "../record.ts";
 import { itemOf, type JobState, type Segment, segmentBytes, slice } from "../segment.ts";
 import { type Archive, type ArchiveView, hasArchive } from "./archive.ts";
-import { type Archived, type InboxKey, idKey, type SegmentKey } from "./keys.ts";
+import { type Archived, type InboxKey, idKey, type SegmentKey, type Summary } from "./keys.ts";
 
 /** A job, as a segment of its own. */
 export interface Located {
@@ -185,10 +185,19 @@ export class JobLookup {
       (job) => job && readyAt(job),
     );
     if (view.hasDueJobs) times.push((await this.firstKey({ prefix: ["delayed"] }))?.[1]);
-    const added = hasArchive(view) && (await this.firstKey<InboxKey>({ prefix: ["inbox"] }));
-    if (added) times.push(added[1] + added[5]);
+    if (hasArchive(view)) times.push(await this.firstInInbox());
     const since = Math.min(...times.map((time) => time ?? Infinity));
     return since === Infinity ? null : Math.max(0, view.now - since);
+  }
+
+  /** Returns when the job under the first inbox key is due. */
+  private async firstInInbox(): Promise<number | undefined> {
+    const range = { prefix: ["inbox"], limit: 1, query: "summary" } as const;
+    for await (const { key, value } of this.connection.scan<InboxKey, Summary>(range)) {
+      const place = value.place ?? key;
+      return place[1] + place[5];
+    }
+    return undefined;
   }
 
   /** Reads the head after migrating any legacy pages, because no lookup covers those. */
@@ -205,6 +214,8 @@ export class JobLookup {
 
 function indexOf({ first, records }: Segment, id: string): number {
   if (!isNumericId(id)) return records.findIndex((record) => customIdOf(record) === id);
+  // A renumbered job has its first number as its id, and a segment of its own.
+  if (customIdOf(records[0] as JobRecord) === id) return 0;
   const record = records[Number(id) - first] as JobRecord | undefined;
   return record !== undefined && customIdOf(record) === undefined ? Number(id) - first : -1;
 }

@@ -31,6 +31,7 @@ import {
   hasNext,
   insert,
   makeReady,
+  promoteDue,
   remove,
 } from "../transitions.ts";
 import { type InboxJob, idsOf, OUTDATED } from "./keys.ts";
@@ -241,8 +242,9 @@ export function applyMove(state: QueueState, move: Move, now: number): void {
   Object.assign(archive.floors, move.floors);
   for (const segment of move.loaded ?? []) load(state, asOf(segment, now) as Segment);
   for (const job of move.cancelled ?? []) cancel(state, job, now);
-  for (const { job, addedAt } of move.added ?? []) add(state, job, Math.min(addedAt, now));
   state.next = Math.max(state.next, move.atLeast?.next ?? 0);
+  promoteDue(state, now);
+  for (const { job, addedAt } of move.added ?? []) add(state, job, Math.min(addedAt, now));
   state.deadNext = Math.max(state.deadNext, move.atLeast?.deadNext ?? 0);
   for (const id of move.removed ?? []) logEnded(state, id);
   if (endsUnnamedJobs(move)) logGap(state, now);
@@ -319,6 +321,8 @@ function load(state: QueueState, { state: kind, rank, first, records, note }: Se
     if (note === undefined && job >= state.head) continue;
     setNote(state, job, note ?? [0, 0, 0]);
     if (kind === "delayed") heapInsert(state, "later", rank, job);
+    // A returning job may get a new number, which must wait until the move has used the old one.
+    else if (note?.[4]) heapInsert(state, "later", note[3] as number, job);
     else makeReady(state, job);
   }
 }

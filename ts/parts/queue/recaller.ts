@@ -1,0 +1,66 @@
+/** A caller's side of a recall; see `recall.ts`. */
+import { pause } from "../../base/flow/deadline.ts";
+import { HEAD_KEY } from "./archive/keys.ts";
+import type { Cancellations } from "./cancellations.ts";
+import type { QueueConnection } from "./connection.ts";
+import type { HeadView, QueueCounts } from "./head-queries.ts";
+import type { RecallRequest } from "./recall.ts";
+
+/** A worker starts no prefetched job after holding it for this long. */
+export const PREFETCH_TIMEOUT_MS = 100;
+/** How long a recall waits for a worker that may have crashed. */
+export const RECALL_TIMEOUT_MS = 2_000;
+
+/** Recalls prefetched jobs. Concurrent callers share a recall. */
+export class Recaller {
+  private readonly connection: QueueConnection;
+  private readonly cancellations: Cancellations;
+  private running: Promise<unknown> = Promise.resolve();
+  /** The recall that starts after the running one. */
+  private next: Promise<void> | undefined;
+
+  constructor(connection: QueueConnection, cancellations: Cancellations) {
+    this.connection = connection;
+    this.cancellations = cancellations;
+  }
+
+  /** Resolves once every job that is leased now has started, or will not start under that lease. */
+  recall(): Promise<void> {
+    if (this.next === undefined) {
+      this.next = this.running.then(() => {
+        this.next = undefined;
+        return this.run();
+      });
+      this.running = this.next.catch(() => {});
+    }
+    return this.next;
+  }
+
+  private async run(): Promise<void> {
+    const token = await this.request("start");
+    if (token === null) return this.outwaitPrefetches();
+    if (token === 0) return;
+    const until = performance.now() + RECALL_TIMEOUT_MS;
+    const interval = () => until - performance.now();
+    const isOpen = (view: unknown) => (view as HeadView | undefined)?.hasUnconfirmed === true;
+    await this.cancellations.announce();
+    const view = await this.connection.keyspace.waitFor(
+      HEAD_KEY,
+      { view: "recall", token, dead: 0 },
+      (answer) => !isOpen(answer) || interval() <= 0,
+      { interval },
+    );
+    // Later controls need not wait for the same workers again.
+    if (isOpen(view)) await this.request({ givesUpOn: token });
+  }
+
+  /** A leader of 0.4.0 recalls nothing. The margin is for replies that are still in flight. */
+  private async outwaitPrefetches(): Promise<void> {
+    const counts = await this.connection.query<QueueCounts>("counts");
+    if (counts?.active) await pause(1.5 * PREFETCH_TIMEOUT_MS);
+  }
+
+  private request(recall: RecallRequest): Promise<number | null> {
+    return this.connection.command({ type: "expire", recall });
+  }
+}
