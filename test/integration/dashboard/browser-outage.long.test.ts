@@ -112,11 +112,12 @@ test("without a quorum, shards have no leader and their figures are unknown", as
   }
   await waitForText(page, "#keyspace-meta", /1 without a leader, keys and load unknown$/);
   expect((await textsOf(page, "#single-tiles .value")).join()).not.toMatch(/\d/);
+  expect((await textsOf(page, "#replicas tbody")).join()).not.toContain("leader");
   await screenshot(page, "no-quorum-store");
 
   await page.click("#health");
   await waitForText(page, "#queue-list tbody", /^mail\s+unavailable/);
-  await waitForText(page, "#problems", /group store_0 has no leader/);
+  await waitForText(page, "#problems", /Group store_0 has no leader/);
   // All problems are listed, at the top of the page.
   const [chip, problems] = await page.evaluate<[string, number]>(`[
     document.querySelector("#health").innerText, document.querySelectorAll("#problems li").length]`);

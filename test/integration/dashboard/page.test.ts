@@ -223,7 +223,7 @@ test("reports each problem once, and does not count moving groups", () => {
     groups: [{ ...group, state: "no leader" }],
   };
   const listed: View = { ...broken, healthy: false, problems: ["group g has no leader"] };
-  expect(problemsOf(listed)).toEqual(["Problem: group g has no leader."]);
+  expect(problemsOf(listed)).toEqual(["Group g has no leader."]);
   expect(healthOf(listed)).toEqual({ text: "1 problem", level: "bad" });
   const open: View = { ...viewAt(1), warnings: ["the port is open"] };
   expect(warningsOf(open)).toEqual(["Warning: the port is open."]);

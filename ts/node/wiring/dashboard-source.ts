@@ -94,17 +94,20 @@ class NodeDashboardView implements DashboardNode {
       hits: keyspaces.metrics.cacheHits(),
     };
     const queueIntervalMs = QUEUE_INTERVAL_MS * this.queues.source.names().length;
-    const [{ status, nodes, groups, reports }, readings] = await Promise.all([
+    const [{ status, nodes, groups: polled, reports }, readings] = await Promise.all([
       this.overview(),
       this.queues.read(VIEW_WAIT_MS, queueIntervalMs),
     ]);
-    const outage = this.outage();
+    // A failure delays the poll, but this node's own connections show it at once.
+    const [outage, gone] = [this.outage(), core.controller.unreachableNodes()];
+    const goneNames = new Set([...gone.keys()].map((id) => core.nameOf(id)));
+    const groups = polled.map((group) => currentGroup(group, outage, goneNames));
     const { node, version, healthy, problems, warnings, transactions, schedules } = status;
     return {
       ...{ node, version, healthy, problems, warnings, transactions, storage },
       ...readiness,
       cluster: status.clusterName,
-      nodes: nodes.map(nodeOf),
+      nodes: nodes.map((it) => nodeOf(it, goneNames.has(it.name))),
       groupCount: groups.length,
       groups: [...groups].sort((a, b) => rank(a) - rank(b)).slice(0, DASHBOARD_GROUPS_MAX),
       ...keyspacesOf(keyspaces, groups, reports, outage),
@@ -209,8 +212,15 @@ function rank({ state }: GroupView): number {
   return state === "ok" ? 2 : 1;
 }
 
-function nodeOf(node: NodeView): NodeSummary {
-  const { name, host = null, zone, address, state, onProbation, voters, leads } = node;
+function currentGroup(group: GroupView, outage: Outage, gone: ReadonlySet<string>): GroupView {
+  const { name, leader, state } = group;
+  const isLost = leader !== null && state !== "removing" && (outage.has(name) || gone.has(leader));
+  return isLost ? { ...group, leader: null, state: "no leader" } : group;
+}
+
+function nodeOf(node: NodeView, isGone: boolean): NodeSummary {
+  const { name, host = null, zone, address, onProbation, voters, leads } = node;
+  const state = isGone && node.state !== "purged" ? "unreachable" : node.state;
   const health = state === "active" && onProbation ? "probation" : state;
   return { name, host, zone, address, health, voters, leads: leads ?? 0 };
 }
@@ -221,9 +231,7 @@ function keyspacesOf(
   reports: Overview["reports"],
   outage: Outage,
 ): Pick<NodeState, "keyspaceCount" | "keyspaces"> {
-  const leaders = new Map(
-    groups.map(({ name, leader }) => [name, outage.has(name) ? null : leader]),
-  );
+  const leaders = new Map(groups.map(({ name, leader }) => [name, leader]));
   const known = [...(local.directory?.keyspaces.values() ?? [])].sort(byName);
   const workflows = local.directory?.workflows ?? new Map();
   const listed = known.slice(0, DASHBOARD_KEYSPACES_MAX);

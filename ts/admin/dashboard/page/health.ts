@@ -6,7 +6,7 @@ import { pluralize } from "./format.ts";
 export function problemsOf({ groups, reasons, problems }: View): string[] {
   const lost = groups.filter(({ state }) => state === "no leader");
   return [
-    ...problems.map((problem) => `Problem: ${problem}.`),
+    ...problems.map((problem) => `${problem.charAt(0).toUpperCase()}${problem.slice(1)}.`),
     ...reasons
       .filter((reason) => lost.length === 0 || !/ha(?:s|ve) no leader/.test(reason))
       .map((reason) => `This node: ${reason}.`),

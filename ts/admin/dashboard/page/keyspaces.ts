@@ -39,7 +39,7 @@ export class Keyspaces {
       fill: (cell, { count: all, withoutLeader }) => {
         setText(
           cell,
-          count(all) + (withoutLeader ? `, ${count(withoutLeader)} without a leader` : ""),
+          count(all) + (withoutLeader ? ` (${count(withoutLeader)} without a leader)` : ""),
         );
         setClass(cell, withoutLeader ? "number problem" : "number");
       },
