@@ -239,7 +239,7 @@ paths:
         required: true
         content:
           application/json:
-            schema: { $ref: "#/components/schemas/JobReference" }
+            schema: { $ref: "#/components/schemas/JobEdit" }
             example: { keyspace: mail, id: job-0 }
       responses:
         "200":
@@ -257,7 +257,7 @@ paths:
         required: true
         content:
           application/json:
-            schema: { $ref: "#/components/schemas/JobReference" }
+            schema: { $ref: "#/components/schemas/JobEdit" }
             example: { keyspace: mail, id: job-1 }
       responses:
         "200":
@@ -311,7 +311,7 @@ paths:
         required: true
         content:
           application/json:
-            schema: { $ref: "#/components/schemas/JobReference" }
+            schema: { $ref: "#/components/schemas/JobEdit" }
             example: { keyspace: mail, id: job-1 }
       responses:
         "200":
@@ -457,6 +457,15 @@ components:
       properties:
         keyspace: { type: string, description: The queue's name. }
         id: { type: string }
+    JobEdit:
+      type: object
+      required: [keyspace, id]
+      additionalProperties: false
+      properties:
+        keyspace: { type: string, description: The queue's name. }
+        id: { type: string }
+        state: { $ref: "#/components/schemas/JobState", description: A job in another state is left alone. }
+        addedAt: { type: string, description: "As listed, to exclude a later job with this id. Needs `state`." }
     JobState: { type: string, enum: [waiting, delayed, active, dead, completed] }
     Job:
       description: Times are in ISO 8601. Fields that do not apply to the job's state are omitted.

@@ -168,13 +168,13 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
       checkOptions(options, JOB_OPTIONS, "option", NO_NAME_HINT);
     const job = this.store.newJob(data, options);
     const [record] = unpackJob(job);
-    const number = await new Promise<number>((resolve, reject) => {
+    const batch = (resolve: (number: number) => void, reject: (error: unknown) => void) => {
       if (this.adding.length === 0) this.flushSoon();
       this.adding.push({ job, resolve, reject });
       this.addingBytes += bytesOf(record);
       if (this.adding.length >= BATCH_JOBS_MAX || this.addingBytes >= BATCH_BYTES_MAX) this.flush();
-    });
-    return toAddedJob(number, job);
+    };
+    return toAddedJob(await this.store.keyspace.traceWrite("add", () => new Promise(batch)), job);
   }
 
   /**
