@@ -75,6 +75,16 @@ export declare class NativeEngine {
   isCurrent(group: number): boolean
   /** Waits until an entry later than `after` is applied. Resolves to false after `wait` ms. */
   waitForChanges(group: number, after: number, wait: number): Promise<boolean>
+  /**
+   * Whether the batching rule lets a shard with this many pending commands propose now. If not, a
+   * "round due" event follows, unless the shard proposes anyway.
+   */
+  mayPropose(group: number, commands: number): boolean
+  /**
+   * Whether a shard should propose commands that took this many microseconds, before it runs
+   * further ones.
+   */
+  shouldProposeEarly(group: number, commands: number, microseconds: number): boolean
   /** Lists the groups stored in the journal. */
   storedGroups(): Array<NativeStoredGroup>
   /** Creates a group with this node as the only member; resolves to its lease slot. */

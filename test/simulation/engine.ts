@@ -21,11 +21,16 @@ import { SimulatedGroup } from "./group.ts";
 import { NativeForwarder } from "./native-forwarder.ts";
 import { NativeShardEngine } from "./native-shard-engine.ts";
 
+const ROUND_WAIT_MS_MAX = 10;
+
 const refusal = (code: "NO_LEADER" | "NOT_FOUND" | "TIMEOUT", message: string) =>
   new RaftKVError(code, message, { outcome: code === "TIMEOUT" ? "unknown" : "not applied" });
 
 /** Implements the engine's interface and event encoding over simulated groups and links. */
 export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
+  /** The groups whose batches wait for a round. */
+  private readonly held = new Set<number>();
+
   identity(): Identity {
     const { cluster, node, incarnation } = this.disk;
     return { cluster, node, incarnation, clusterName: "raft-kv" };
@@ -412,6 +417,26 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
   /** This engine passes all puts to the host. */
   allowPuts(): number {
     return 0;
+  }
+
+  /** The batching rule is tested in the engine. `holdBatches` replaces this for some seeds. */
+  mayPropose(_group: number): boolean {
+    return true;
+  }
+
+  shouldProposeEarly(): boolean {
+    return false;
+  }
+
+  holdUntilRound(group: number): false {
+    if (this.held.has(group)) return false;
+    this.held.add(group);
+    const { time } = this.world;
+    time.schedule(this.owner, time.between(0, ROUND_WAIT_MS_MAX), () => {
+      this.held.delete(group);
+      this.push(eventFrames.roundDue(group));
+    });
+    return false;
   }
 
   requestReadLease(): void {}

@@ -127,6 +127,7 @@ export const eventFrames = {
       [...long(number), ...long(index), ...long(since), told.length],
       told,
     ),
+  roundDue: (group: number) => event(EVENT_TYPE.roundDue, group, []),
   notTaken: (group: number, number: number, unknown: boolean) =>
     event(EVENT_TYPE.entryFailed, group, [...long(number), unknown ? 1 : 0]),
   refused: (group: number, reason: number, requests: readonly number[], unknown: boolean) =>

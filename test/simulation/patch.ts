@@ -11,10 +11,10 @@ import { CloseDelays } from "../../ts/node/close-delays.ts";
 import type { CachedKey } from "../../ts/shard/cache/cached-key.ts";
 import { CacheEvictor, type KeyCache } from "../../ts/shard/cache/key-cache.ts";
 import { TicketResults } from "../../ts/shard/commands/calls.ts";
-import { BATCH_WAIT_MS_MAX, ProposalPacer } from "../../ts/shard/leader/write/pacer.ts";
 import { ADMITTED_BYTES_MIN, Admission } from "../../ts/shard/leader/write/proposals.ts";
 import { OWN_TIMEOUT } from "./callers.ts";
 import { EXPECTED } from "./calls.ts";
+import { SimulatedEngine } from "./engine.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
 
 type Methods = Record<string, (...rest: never[]) => unknown>;
@@ -128,10 +128,13 @@ function cancelSoon(real: (...rest: unknown[]) => void) {
   };
 }
 
-/** Makes every batch wait for the entries in flight, as on a busy node. */
+/** Makes every batch wait for a round, as on a busy node. */
 export function holdBatches(): () => void {
-  const latest = () => () => performance.now() + BATCH_WAIT_MS_MAX;
-  return patch(ProposalPacer.prototype, "deadlineOf", latest);
+  const later = () =>
+    function (this: SimulatedEngine, group: number) {
+      return this.holdUntilRound(group);
+    };
+  return patch(SimulatedEngine.prototype, "mayPropose", later);
 }
 
 /** Simulates a full heap and large values, so that keys wait for admission. */

@@ -19,6 +19,31 @@ use crate::{
 
 #[napi]
 impl NativeEngine {
+    /// Whether the batching rule lets a shard with this many pending commands propose now. If not, a
+    /// "round due" event follows, unless the shard proposes anyway.
+    #[napi(catch_unwind)]
+    pub fn may_propose(&self, group: f64, commands: u32) -> Result<bool> {
+        let group = id("group", group)?;
+        self.delivery
+            .with_engine(|engine| Ok(engine.may_propose(group, commands as usize)))
+    }
+
+    /// Whether a shard should propose commands that took this many microseconds, before it runs
+    /// further ones.
+    #[napi(catch_unwind)]
+    pub fn should_propose_early(
+        &self,
+        group: f64,
+        commands: u32,
+        microseconds: u32,
+    ) -> Result<bool> {
+        let group = id("group", group)?;
+        let execution = std::time::Duration::from_micros(microseconds.into());
+        self.delivery.with_engine(|engine| {
+            Ok(engine.should_propose_early(group, commands as usize, execution))
+        })
+    }
+
     /// Lists the groups stored in the journal.
     #[napi(catch_unwind)]
     pub fn stored_groups(&self) -> Result<Vec<NativeStoredGroup>> {

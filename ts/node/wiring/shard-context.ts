@@ -8,7 +8,6 @@ import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
 import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
-import { ProposalPacer } from "../../shard/leader/write/pacer.ts";
 import { idCapacity } from "../../shard/leader/write/shard-ids.ts";
 import { DecodeLimiter } from "../../shard/read-cache/key-lookup.ts";
 import type { Core } from "../core/core.ts";
@@ -41,7 +40,6 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
     isListening: core.settings.listen !== undefined,
     spool: core.spool,
     transactionPeers: core.transactionRouter,
-    pacer: pacerOf(core),
     ids: { bytesMax: idCapacityOf(core), features: core.features },
     decodeLimiter: decodeLimiterOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
@@ -71,7 +69,6 @@ function perNode<T>(make: (core: Core) => T): (core: Core) => T {
 export const heapOf: (core: Core) => CacheEvictor = perNode(
   ({ settings }) => new CacheEvictor(settings.memory),
 );
-const pacerOf = perNode(({ engine }) => new ProposalPacer(() => engine.busyTime()));
 const decodeLimiterOf = perNode(() => new DecodeLimiter());
 
 /** Transfers leadership to the first other member that accepts it. */

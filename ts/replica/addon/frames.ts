@@ -85,6 +85,7 @@ export const EVENT_TYPE = {
   bound: 27,
   putsApplied: 28,
   putAnswers: 29,
+  roundDue: 30,
 } as const;
 
 /** Words of a "run" event's payload. */

@@ -406,6 +406,7 @@ export class Host {
         break;
       case EVENT_TYPE.run:
       case EVENT_TYPE.entryFailed:
+      case EVENT_TYPE.roundDue:
         replica.native?.handle(type, from, payload);
         this.touched.add(replica);
         break;

@@ -136,7 +136,6 @@ export class Leadership {
       runner,
       alarmRunner,
       time,
-      pacer: context.pacer,
       ids: context.ids,
       heap: context.heap,
       expiry: context.expiry,
@@ -322,6 +321,11 @@ export class Leadership {
     this.own = null;
     this.queues.endTurn();
     this.onFlushed?.();
+  }
+
+  /** See `KeyQueues.roundDue`. */
+  roundDue(): void {
+    this.queues.roundDue();
   }
 
   /** Starts leading. */

@@ -143,7 +143,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   constructor(options: NativeShardOptions) {
     super();
     const { keyspace, group, module, index, place, hasOneKey = false } = options;
-    const { engine, node, callers, heap, pacer } = place;
+    const { engine, node, callers, heap } = place;
     this.heap = heap;
     this.callers = callers;
     this.hashOf = options.hashOf;
@@ -184,7 +184,6 @@ export class NativeShard extends NativeMachine implements HostedShard {
       callerSession: place.callerSession,
       submitter: place.submitter,
       heap,
-      pacer,
       ids: place.ids,
       hasOthers: place.hasOthers,
       shard: this,
@@ -436,6 +435,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
       leadership.applied(long(0), long(2), long(4), readBytes(from, at + 6), from.receivedAt);
     } else if (type === EVENT_TYPE.putsApplied) {
       this.putsApplied(from, at);
+    } else if (type === EVENT_TYPE.roundDue) {
+      leadership.roundDue();
     } else {
       leadership.proposalFailed();
     }

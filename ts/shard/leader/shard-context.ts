@@ -12,7 +12,6 @@ import type {
 } from "../protocol/transaction-messages.ts";
 import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
-import type { ProposalPacer } from "./write/pacer.ts";
 import type { IdSettings } from "./write/shard-ids.ts";
 
 /** The node's holding area for payloads that are too large for one message. */
@@ -53,7 +52,6 @@ export interface ShardContext {
   /** Notifies a waiting node when the group applies an entry after index `after`. */
   readonly notifyOfEntry: (node: number, group: number, after: number) => void;
   readonly heap: CacheEvictor;
-  readonly pacer: ProposalPacer;
   readonly ids: IdSettings;
   readonly spool: LocalSpool;
   readonly transactionPeers: TransactionPeers;

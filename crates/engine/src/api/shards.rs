@@ -11,6 +11,7 @@ use raft_kv_state::{
 };
 
 use crate::api::engine::Engine;
+use crate::commands::Writer;
 use crate::entries::STORED_HEADER_BYTES;
 use crate::error::EngineError;
 use crate::groups::{Destination, HostEntry};
@@ -44,6 +45,29 @@ impl Engine {
         self.0.proposer.runs.give(ticket, outcome)
     }
 
+    /// Whether the batching rule lets the host propose now, with this many `commands` pending on the
+    /// shard. If not, a `RoundDue` event follows, unless the host proposes anyway.
+    #[must_use]
+    pub fn may_propose(&self, group: u32, commands: usize) -> bool {
+        self.0.find(group).is_none_or(|open| {
+            open.host_commands
+                .store(commands, std::sync::atomic::Ordering::Relaxed);
+            self.0.proposer.admits(&open, Writer::Host, commands)
+        })
+    }
+
+    /// Whether the host should propose `commands` that took `execution` before it runs further ones.
+    #[must_use]
+    pub fn should_propose_early(&self, group: u32, commands: usize, execution: Duration) -> bool {
+        self.0.find(group).is_some_and(|open| {
+            open.host_commands
+                .store(commands, std::sync::atomic::Ordering::Relaxed);
+            self.0
+                .proposer
+                .is_worth_overlapping(&open, commands, execution)
+        })
+    }
+
     /// Proposes an entry encoded by the host. An `EntryApplied` or `EntryFailed` event with the
     /// same `number` reports the outcome.
     pub fn propose(&self, group: u32, number: u64, entry: &[u8]) {
@@ -58,7 +82,15 @@ impl Engine {
         let mut stored = BytesMut::with_capacity(STORED_HEADER_BYTES + entry.len());
         stored.resize(STORED_HEADER_BYTES, 0);
         stored.extend_from_slice(entry);
-        open.written.lock().push(HostEntry { number, stored });
+        let commands = open
+            .host_commands
+            .swap(0, std::sync::atomic::Ordering::Relaxed);
+        let paced = self.0.proposer.begin_entry(&open, Writer::Host, commands);
+        open.written.lock().push(HostEntry {
+            number,
+            stored,
+            paced,
+        });
         self.0.proposer.list(&Destination::Local(open));
         self.0.proposer.notify();
     }

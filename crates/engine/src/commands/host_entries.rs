@@ -7,56 +7,65 @@ use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use raft_kv_state::Entry;
 
-use crate::entries::STORED_HEADER_BYTES;
+use crate::commands::proposer::Proposer;
+use crate::entries::{PacedEntry, STORED_HEADER_BYTES};
 use crate::groups::{Group, HostEntry};
-use crate::host::{Event, EventQueue};
+use crate::host::Event;
 use crate::raft::{Applied, Callback, Commands, Raft, TypeConfig};
 
-/// Proposes a group's host entries in order.
-pub(super) async fn propose_host_entries(group: &Group, raft: &Raft, written: Vec<HostEntry>) {
-    let replica = &group.replica;
-    for entry in written {
-        replica.quiescence.touch();
-        let mut reporter = OutcomeReporter {
-            events: replica.events.clone(),
-            group: group.id,
-            number: entry.number,
-            is_reported: false,
-        };
-        // A malformed entry in the log would stop every replica.
-        if let Err(error) = Entry::verify(&entry.stored[STORED_HEADER_BYTES..]) {
-            tracing::error!(group = group.id, %error, "the host proposed a malformed entry");
-            reporter.report_failure(false);
-            continue;
-        }
-        replica
-            .counters
-            .entries_proposed
-            .fetch_add(1, Ordering::Relaxed);
-        let callback = Callback::new(move |result| reporter.report(result));
-        let proposed = raft.client_write_ff(Commands(entry.stored.freeze()), Some(callback));
-        // If the group has stopped, dropping the callback notifies the host.
-        if proposed.await.is_err() {
-            tracing::debug!(group = group.id, "proposed to a group that has stopped");
+impl Proposer {
+    /// Proposes a group's host entries in order.
+    pub(super) async fn propose_host_entries(
+        self: &Arc<Self>,
+        group: &Arc<Group>,
+        raft: &Raft,
+        written: Vec<HostEntry>,
+    ) {
+        let replica = &group.replica;
+        for entry in written {
+            replica.quiescence.touch();
+            let mut reporter = OutcomeReporter {
+                proposer: self.clone(),
+                group: group.clone(),
+                paced: entry.paced,
+                number: entry.number,
+                is_reported: false,
+            };
+            // A malformed entry in the log would stop every replica.
+            if let Err(error) = Entry::verify(&entry.stored[STORED_HEADER_BYTES..]) {
+                tracing::error!(group = group.id, %error, "the host proposed a malformed entry");
+                reporter.report_failure(false);
+                continue;
+            }
+            replica
+                .counters
+                .entries_proposed
+                .fetch_add(1, Ordering::Relaxed);
+            let callback = Callback::new(move |result| reporter.report(result));
+            let proposed = raft.client_write_ff(Commands(entry.stored.freeze()), Some(callback));
+            // If the group has stopped, dropping the callback notifies the host.
+            if proposed.await.is_err() {
+                tracing::debug!(group = group.id, "proposed to a group that has stopped");
+            }
         }
     }
 }
 
 /// Reports an entry's outcome to the host. Reports "unknown" if dropped first.
 struct OutcomeReporter {
-    events: Arc<EventQueue>,
-    group: u32,
+    proposer: Arc<Proposer>,
+    group: Arc<Group>,
+    paced: PacedEntry,
     number: u64,
     is_reported: bool,
 }
 
 impl OutcomeReporter {
     fn report(mut self, result: ClientWriteResult<TypeConfig>) {
-        let (group, number) = (self.group, self.number);
+        let (group, number) = (self.group.id, self.number);
         match result.map(|response| response.data) {
             Ok(Applied::Native(result)) => {
-                self.is_reported = true;
-                self.events.push(Event::EntryApplied {
+                self.send(Event::EntryApplied {
                     group,
                     number,
                     result,
@@ -68,10 +77,15 @@ impl OutcomeReporter {
         }
     }
 
-    fn report_failure(&mut self, unknown: bool) {
+    fn send(&mut self, event: Event) {
         self.is_reported = true;
-        self.events.push(Event::EntryFailed {
-            group: self.group,
+        self.proposer.end_entry(&self.group, self.paced);
+        self.group.replica.events.push(event);
+    }
+
+    fn report_failure(&mut self, unknown: bool) {
+        self.send(Event::EntryFailed {
+            group: self.group.id,
             number: self.number,
             unknown,
         });

@@ -4,10 +4,12 @@ mod forwarding;
 mod host_entries;
 mod proposer;
 mod puts;
+mod rounds;
 mod routes;
 mod submission;
 
 pub(crate) use forwarding::{ADDRESS_BYTES, Outcome, unless_replaced};
 pub(crate) use proposer::Proposer;
+pub(crate) use rounds::Writer;
 pub(crate) use routes::Routes;
 pub(crate) use submission::{Groups, Submission};

@@ -11,11 +11,11 @@ use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::commands::forwarding::{Forward, Outcome};
-use crate::commands::host_entries::propose_host_entries;
-use crate::entries::{Calls, ClosedInFlight, PendingRefusals, Proposal};
+use crate::commands::rounds::Source;
+use crate::entries::{Calls, ClosedInFlight, Pacer, PendingRefusals, Proposal};
 use crate::error::EngineError;
 use crate::groups::{CommandQueue, Destination, Group, Intake, wake_group};
 use crate::host::{Event, EventQueue, PendingReplies, Reason};
@@ -48,6 +48,7 @@ pub(crate) struct Proposer {
     /// How far a test's clock is ahead of the system's.
     pub(crate) test_clock_offset_ms: AtomicU64,
     pub(super) injected_bugs: InjectedBugs,
+    pub(super) pacer: Mutex<Pacer<Source>>,
     listed: Mutex<Vec<Destination>>,
     work: Notify,
     stopped: AtomicBool,
@@ -71,6 +72,7 @@ impl Proposer {
             runs: PendingReplies::default(),
             test_clock_offset_ms: AtomicU64::new(0),
             injected_bugs,
+            pacer: Mutex::new(Pacer::new()),
             listed: Mutex::default(),
             work: Notify::new(),
             stopped: AtomicBool::new(false),
@@ -123,10 +125,10 @@ impl Proposer {
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut listed, mut held) = (Vec::new(), Vec::new());
         while !self.stopped.load(Ordering::SeqCst) {
-            if held.is_empty() {
-                self.work.notified().await;
-            } else {
-                drop(timeout(DISK_POLL_INTERVAL, self.work.notified()).await);
+            let poll_at = (!held.is_empty()).then(|| Instant::now() + DISK_POLL_INTERVAL);
+            match self.release_round().into_iter().chain(poll_at).min() {
+                Some(at) => drop(timeout_at(at, self.work.notified()).await),
+                None => self.work.notified().await,
             }
             std::mem::swap(&mut listed, &mut *self.listed.lock());
             listed.append(&mut held);
@@ -149,6 +151,8 @@ impl Proposer {
                 }
             }
         }
+        // Waiting writers would keep their groups alive.
+        *self.pacer.lock() = Pacer::new();
     }
 
     async fn propose(self: &Arc<Self>, group: &Arc<Group>, to: &Destination) {
@@ -172,7 +176,7 @@ impl Proposer {
         // Taken first, so that an entry that the host wrote after it stopped puts follows them all.
         let written = std::mem::take(&mut *group.written.lock());
         self.propose_puts(group, raft).await;
-        propose_host_entries(group, raft, written).await;
+        self.propose_host_entries(group, raft, written).await;
         loop {
             let should_forward = replica.should_forward();
             let next = if should_forward {

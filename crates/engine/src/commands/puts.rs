@@ -8,19 +8,20 @@ use bytes::Bytes;
 use futures::FutureExt;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use crate::commands::forwarding::Outcome;
 use crate::commands::proposer::Proposer;
+use crate::commands::rounds::Writer;
 use crate::entries::{
-    Arrival, Outlet, PutSummary, Round, RoundCounts, STORED_HEADER_BYTES, encode_answers,
+    Arrival, Outlet, PacedEntry, PutSummary, Round, STORED_HEADER_BYTES, encode_answers,
     encode_puts,
 };
 use crate::groups::{Destination, Group, Puts};
 use crate::host::Event;
 use crate::raft::{Applied, Callback, Commands, Raft, TypeConfig};
 use crate::shards::EntryResult;
-use crate::world::{PutGuard, busy_time, spawn};
+use crate::world::{PutGuard, spawn};
 
 /// If a simulation loses rounds: how often, and how long until that is reported.
 const LOST_ROUND_EVERY_MS: u64 = 13;
@@ -92,7 +93,7 @@ impl Proposer {
     /// Proposes the group's rounds that are due.
     pub(super) async fn propose_puts(self: &Arc<Self>, group: &Arc<Group>, raft: &Raft) {
         let replica = &group.replica;
-        while let Some(round) = self.next_round(group) {
+        while let Some((round, paced)) = self.next_round(group) {
             replica.quiescence.touch();
             let offset_ms = self.test_clock_offset_ms.load(Ordering::Relaxed);
             let now_ms = replica.stamper.time_with_offset_ms(offset_ms) as u64;
@@ -102,7 +103,7 @@ impl Proposer {
                 proposer: self.clone(),
                 group: group.clone(),
                 round,
-                since: Instant::now(),
+                paced,
                 summary: PutSummary::default(),
                 result: None,
             };
@@ -124,30 +125,15 @@ impl Proposer {
         }
     }
 
-    /// Takes a round, or makes sure that the group is scheduled when the next one is due.
-    fn next_round(self: &Arc<Self>, group: &Arc<Group>) -> Option<Round> {
-        let puts = &mut *group.puts.lock();
-        let queued = Some(puts.sequencer.queued()).filter(|it| *it > 0)?;
-        let now = Instant::now();
-        let held = puts.pacer.holds(now, queued, puts.sequencer.in_flight);
-        let Some(until) = held.filter(|_| !puts.sequencer.is_urgent()) else {
-            let round = puts.sequencer.take()?;
-            let entries = (group.replica.counters.entries_proposed).load(Ordering::Relaxed);
-            puts.pacer.measure(busy_time(), entries);
-            puts.pacer.proposed(now, round.puts);
-            return Some(round);
-        };
-        if puts.timer.is_none_or(|at| until < at) {
-            puts.timer = Some(until);
-            let (proposer, group) = (self.clone(), group.clone());
-            spawn(async move {
-                sleep_until(until).await;
-                let mut puts = group.puts.lock();
-                puts.timer.take_if(|at| *at == until);
-                proposer.schedule_queued(&group, &puts);
-            });
-        }
-        None
+    /// Takes the group's next puts, unless the batching rule holds them back.
+    fn next_round(&self, group: &Arc<Group>) -> Option<(Round, PacedEntry)> {
+        let sequencer = &mut group.puts.lock().sequencer;
+        let is_due = group.are_puts_due.swap(false, Ordering::Relaxed) || sequencer.is_urgent();
+        let queued = Some(sequencer.queued()).filter(|it| *it > 0)?;
+        let round =
+            (is_due || self.admits(group, Writer::Puts, queued)).then(|| sequencer.take())??;
+        let paced = self.begin_entry(group, Writer::Puts, round.puts);
+        Some((round, paced))
     }
 }
 
@@ -157,7 +143,7 @@ struct ProposedRound {
     proposer: Arc<Proposer>,
     group: Arc<Group>,
     round: Round,
-    since: Instant,
+    paced: PacedEntry,
     summary: PutSummary,
     result: Option<EntryResult>,
 }
@@ -190,6 +176,7 @@ impl ProposedRound {
 impl Drop for ProposedRound {
     fn drop(&mut self) {
         let (group, result) = (self.group.clone(), self.result.take());
+        self.proposer.end_entry(&group, self.paced);
         let puts = &mut *group.puts.lock();
         if let Some(result) = &result {
             self.report(result.index);
@@ -213,15 +200,6 @@ impl Drop for ProposedRound {
             group: &group,
         };
         puts.sequencer.end(round, effects.is_some(), &outlet);
-        if effects.is_some() {
-            let counts = RoundCounts {
-                answered: round.puts,
-                queued: puts.sequencer.queued(),
-                in_flight: puts.sequencer.in_flight,
-            };
-            let now = Instant::now();
-            puts.pacer.committed(now, now - self.since, counts);
-        }
         proposer.schedule_queued(&group, puts);
     }
 }

@@ -57,6 +57,7 @@ pub(crate) mod event_type {
     pub(crate) const BOUND: u32 = 27;
     pub(crate) const PUTS_APPLIED: u32 = 28;
     pub(crate) const PUT_ANSWERS: u32 = 29;
+    pub(crate) const ROUND_DUE: u32 = 30;
 }
 
 /// A command's destination.

@@ -17,7 +17,7 @@ pub(crate) use frames::{
 pub(crate) use order::{
     Calls, ClosedInFlight, InFlight, LastEntries, PendingRefusals, Pipeline, key_of,
 };
-pub(crate) use pacing::{Pacer, RoundCounts};
+pub(crate) use pacing::{Pace, PacedEntry, Pacer};
 pub(crate) use puts::{PutSummary, encode_answers, encode_puts};
 pub(crate) use sequencer::{Arrival, Outlet, Round, Sequencer};
 pub(crate) use stamping::Stamper;

@@ -1,33 +1,39 @@
-//! The batching rule for puts: decides when a shard proposes its next round.
+//! The batching rule: decides when the shards that a node leads propose their writes.
 //!
-//! The rule weighs the *cost* of an entry, which is the engine thread's time for it, against the
-//! commit latency. While commits are bound by a disk or the network, rounds overlap, a few costs
-//! apart. While they are bound by CPU time, a round waits for the previous one, and then *gathers*:
-//! it waits for the callers who were just answered. They would otherwise form two groups that take
-//! turns, at twice the cost. Gathering stops for a while if callers do not return promptly, or if
-//! puts arrive just as fast without replies.
+//! An entry costs as much CPU time as dozens of writes, so the shards propose together, in *rounds*
+//! whose entries share their messages and disk syncs. The rule weighs the *cost* of an entry, which
+//! is the engine thread's time for it, against the commit latency. While commits are bound by a disk
+//! or the network, rounds overlap, a few costs apart. While they are bound by CPU time, a round
+//! waits for the previous one, and then *gathers*: it waits for the callers who were just answered.
+//! They would otherwise form two groups that take turns, at twice the cost. Gathering stops for a
+//! while if callers do not return promptly, or if writes arrive just as fast without replies.
+//!
+//! An entry counts only during its round, so a shard without a quorum delays the others once.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 /// The longest that a round waits for the one before it.
 const WAIT_MAX: Duration = Duration::from_millis(10);
-/// A round gives up on the one before it after this many commit latencies.
+/// A shard gives up on the round in flight after this many of its own commit latencies.
 const WAIT_LATENCIES_MAX: u32 = 4;
-/// A commit is worth waiting for if it takes at most this many costs.
+/// A commit is worth waiting for if it takes at most this many times the cost of its round.
 const QUICK_COMMIT_COSTS: u32 = 8;
-/// The spacing of overlapping rounds, in costs.
+/// The spacing of overlapping rounds, in costs per entry.
 const SPACING_COSTS: u32 = 2;
 /// Timers cannot wait for less than this.
 const TIMER_MIN: Duration = Duration::from_micros(500);
+/// The host's commands overlap with a commit once they have run for this fraction of its latency.
+const OVERLAP_LATENCY_DIVISOR: u32 = 8;
 
 /// Beyond the upper bound, the engine's time went into something else, such as reads.
 const COST_MIN: Duration = Duration::from_micros(100);
 const COST_MAX: Duration = Duration::from_millis(1);
 /// The cost is averaged over at least this many entries.
-const COST_SAMPLE_ENTRIES: u64 = 32;
-/// The commit latency rises by at most this much per round, to ignore outliers.
+const COST_SAMPLE_ENTRIES: u32 = 32;
+/// A shard's commit latency rises by at most this much per entry, to ignore outliers.
 const LATENCY_STEP_MAX: Duration = Duration::from_millis(1);
 
 /// The longest that a round gathers.
@@ -40,15 +46,15 @@ const SKIPPED_ROUNDS: u32 = 512;
 #[derive(Clone, Copy, Debug)]
 struct Gathering {
     since: Instant,
-    /// The puts that were queued at its start, and the number that ends it.
+    /// The writes that were queued at its start, and the number that ends it.
     queued: usize,
     target: usize,
 }
 
-/// The puts that arrived in some time.
+/// The writes that arrived in some time.
 #[derive(Clone, Copy, Debug, Default)]
 struct Arrivals {
-    puts: usize,
+    writes: usize,
     time: Duration,
 }
 
@@ -65,166 +71,233 @@ impl Trial {
     /// Whether callers returned in time, and replies at least doubled the arrival rate.
     fn has_paid(&self) -> bool {
         let (gathering, committing) = (self.while_gathering, self.while_committing);
-        let weigh = |a: Arrivals, b: Arrivals| a.puts as f64 * b.time.as_secs_f64();
+        let weigh = |a: Arrivals, b: Arrivals| a.writes as f64 * b.time.as_secs_f64();
         2 * self.missed_targets <= self.rounds
             && weigh(gathering, committing) > 2.0 * weigh(committing, gathering)
     }
 }
 
-/// The batching state of one shard.
-#[derive(Debug, Default)]
-pub(crate) struct Pacer {
-    cost: Duration,
-    /// The engine's busy time and proposed entries when the cost was last measured.
-    sample: (Duration, u64),
+/// What the rule remembers of one shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pace {
+    /// Its recent commit latency.
     latency: Duration,
+    /// The round of its last entry.
+    round: Option<u64>,
+}
+
+/// A proposed entry, for [`Pacer::ended`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PacedEntry {
+    round: u64,
+    writes: usize,
+    since: Instant,
+}
+
+/// The entries of the latest round.
+#[derive(Debug, Default)]
+struct LatestRound {
+    number: u64,
+    entries: u32,
+    writes: usize,
+    entries_in_flight: u32,
+    writes_in_flight: usize,
     proposed_at: Option<Instant>,
-    gathering: Option<Gathering>,
+    /// When the next round may overlap with it.
+    overlaps_at: Option<Instant>,
     has_gathered: bool,
+}
+
+/// The batching state of a node. A `Source` is a queue of writes on one shard.
+#[derive(Debug)]
+pub(crate) struct Pacer<Source> {
+    cost: Duration,
+    /// The engine's busy time when the cost was last measured, and the entries since.
+    sample: (Option<Duration>, u32),
+    round: LatestRound,
+    /// The sources that wait for the next round, each with its number of writes, and their sum.
+    waiting: BTreeMap<Source, usize>,
+    queued: usize,
+    /// When the next round begins at the latest. Set while sources wait.
+    deadline: Option<Instant>,
+    gathering: Option<Gathering>,
     trial: Trial,
     skipped_rounds: u32,
 }
 
-impl Pacer {
-    /// The time until which `queued` puts wait, or `None` to propose them now.
-    pub(crate) fn holds(&self, now: Instant, queued: usize, in_flight: usize) -> Option<Instant> {
-        let until = if in_flight == 0 {
-            let gathering = self.gathering.filter(|it| queued < it.target)?;
-            gathering.since + self.latency.min(GATHER_MAX)
-        } else if self.is_cpu_bound() {
-            self.proposed_at? + (self.latency * WAIT_LATENCIES_MAX).min(WAIT_MAX)
-        } else {
-            let spaced = self.proposed_at? + self.cost * SPACING_COSTS;
-            Some(spaced).filter(|it| *it >= now + TIMER_MIN)?
-        };
-        (until > now).then_some(until)
-    }
-
-    fn is_cpu_bound(&self) -> bool {
-        self.latency <= self.cost.max(COST_MIN) * QUICK_COMMIT_COSTS
-    }
-
-    /// Records the engine's total busy time and the number of entries that it has proposed.
-    pub(crate) fn measure(&mut self, busy: Duration, entries: u64) {
-        let count = entries.saturating_sub(self.sample.1);
-        if count >= COST_SAMPLE_ENTRIES {
-            let cost = busy.saturating_sub(self.sample.0).div_f64(count as f64);
-            self.cost = cost.min(COST_MAX);
-            self.sample = (busy, entries);
+impl<Source: Ord> Pacer<Source> {
+    pub(crate) fn new() -> Self {
+        Self {
+            cost: COST_MIN,
+            sample: (None, 0),
+            round: LatestRound::default(),
+            waiting: BTreeMap::new(),
+            queued: 0,
+            deadline: None,
+            gathering: None,
+            trial: Trial::default(),
+            skipped_rounds: 0,
         }
     }
 
-    /// Records that a round of `puts` was proposed.
-    pub(crate) fn proposed(&mut self, now: Instant, puts: usize) {
-        self.proposed_at = Some(now);
-        let gathering = self.gathering.take();
-        self.has_gathered = gathering.is_some();
+    /// When [`Self::take_due`] must be called next.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.deadline
+    }
+
+    /// Reports that a source has `writes` queued in all. Returns whether it may propose them now.
+    /// If not, [`Self::take_due`] returns it later, together with the others that wait.
+    pub(crate) fn admits(
+        &mut self,
+        now: Instant,
+        source: Source,
+        pace: Pace,
+        writes: usize,
+    ) -> bool {
+        // One caller's concurrent calls to several shards must not commit one after another.
+        let is_fresh = (self.round.proposed_at).is_some_and(|at| now < at + self.cost);
+        let may_join = self.round.entries_in_flight > 0 && pace.round != Some(self.round.number);
+        if is_fresh && may_join && self.waiting.is_empty() {
+            return true;
+        }
+        self.queued += writes;
+        self.queued -= self.waiting.insert(source, writes).unwrap_or(0);
+        let until = self.wait_for(now, pace.latency).unwrap_or(now);
+        self.deadline = Some(self.deadline.map_or(until, |at| at.min(until)));
+        self.waiting.len() == 1 && self.take_due(now).count() == 1
+    }
+
+    /// The time until which a shard with this commit latency would wait.
+    fn wait_for(&self, now: Instant, latency: Duration) -> Option<Instant> {
+        if self.round.entries_in_flight == 0 {
+            let gathering = self.gathering.filter(|it| self.queued < it.target)?;
+            return Some(gathering.since + latency.min(GATHER_MAX));
+        }
+        let given_up = self.round.proposed_at? + (latency * WAIT_LATENCIES_MAX).min(WAIT_MAX);
+        if self.is_cpu_bound(latency) {
+            return Some(given_up);
+        }
+        Some(given_up.min(self.round.overlaps_at?)).filter(|it| *it >= now + TIMER_MIN)
+    }
+
+    fn is_cpu_bound(&self, latency: Duration) -> bool {
+        let round_cost = self.cost.saturating_mul(self.round.entries);
+        latency <= round_cost.saturating_mul(QUICK_COMMIT_COSTS).min(WAIT_MAX)
+    }
+
+    /// Begins the next round if it is due, and returns the sources that must propose now.
+    pub(crate) fn take_due(&mut self, now: Instant) -> impl Iterator<Item = Source> + use<Source> {
+        if self.deadline.take_if(|at| *at <= now).is_none() {
+            return BTreeMap::new().into_keys();
+        }
+        let (gathering, queued) = (self.gathering.take(), std::mem::take(&mut self.queued));
+        self.begin_round(gathering.is_some());
         if let Some(gathering) = gathering {
             let trial = &mut self.trial;
             trial.rounds += 1;
-            trial.missed_targets += u32::from(puts < gathering.target);
-            trial.while_gathering.puts += puts.saturating_sub(gathering.queued);
+            trial.missed_targets += u32::from(queued < gathering.target);
+            trial.while_gathering.writes += queued.saturating_sub(gathering.queued);
             trial.while_gathering.time += now - gathering.since;
+        }
+        std::mem::take(&mut self.waiting).into_keys()
+    }
+
+    fn begin_round(&mut self, has_gathered: bool) {
+        self.round = LatestRound {
+            number: self.round.number + 1,
+            has_gathered,
+            ..LatestRound::default()
+        };
+    }
+
+    /// Whether the host should propose `writes` that took `execution` to run, although further
+    /// commands are ready to run. The engine then works on the entry in the meantime.
+    pub(crate) fn is_worth_overlapping(
+        &self,
+        pace: Pace,
+        writes: usize,
+        execution: Duration,
+    ) -> bool {
+        writes >= self.round.writes_in_flight
+            && execution >= self.cost.max(pace.latency / OVERLAP_LATENCY_DIVISOR)
+    }
+
+    /// Adds an entry to the latest round, whether or not its source has waited. `busy_time` returns
+    /// the engine thread's total.
+    pub(crate) fn proposed(
+        &mut self,
+        now: Instant,
+        (source, pace): (&Source, &mut Pace),
+        writes: usize,
+        busy_time: impl FnOnce() -> Duration,
+    ) -> PacedEntry {
+        self.queued -= self.waiting.remove(source).unwrap_or(0);
+        self.deadline.take_if(|_| self.waiting.is_empty());
+        if self.round.entries > 0 && self.round.entries_in_flight == 0 {
+            self.gathering = None;
+            self.begin_round(false);
+        }
+        self.measure(busy_time);
+        let round = &mut self.round;
+        round.entries = round.entries.saturating_add(1);
+        round.writes += writes;
+        round.entries_in_flight += 1;
+        round.writes_in_flight += writes;
+        round.proposed_at = Some(now);
+        let spaced = round.overlaps_at.map_or(now, |at| at.max(now)) + self.cost * SPACING_COSTS;
+        round.overlaps_at = Some(spaced.min(now + WAIT_MAX));
+        pace.round = Some(round.number);
+        PacedEntry {
+            round: round.number,
+            writes,
+            since: now,
         }
     }
 
-    /// Records that a round's `answered` puts were applied after `latency`.
-    pub(crate) fn committed(&mut self, now: Instant, latency: Duration, counts: RoundCounts) {
-        let RoundCounts {
-            answered,
-            queued,
-            in_flight,
-        } = counts;
-        self.latency = latency.min(self.latency + LATENCY_STEP_MAX);
-        if std::mem::take(&mut self.has_gathered) {
-            self.trial.while_committing.puts += queued;
-            self.trial.while_committing.time += latency;
+    fn measure(&mut self, busy_time: impl FnOnce() -> Duration) {
+        let (before, entries) = &mut self.sample;
+        *entries += 1;
+        if before.is_none() || *entries >= COST_SAMPLE_ENTRIES {
+            let busy = busy_time();
+            if let Some(before) = before {
+                self.cost = (busy.saturating_sub(*before) / *entries).clamp(COST_MIN, COST_MAX);
+            }
+            self.sample = (Some(busy), 0);
+        }
+    }
+
+    /// Records that an entry was applied or has failed.
+    pub(crate) fn ended(&mut self, now: Instant, pace: &mut Pace, entry: PacedEntry) {
+        pace.latency = (now - entry.since).min(pace.latency + LATENCY_STEP_MAX);
+        if entry.round != self.round.number {
+            return;
+        }
+        self.round.entries_in_flight -= 1;
+        self.round.writes_in_flight -= entry.writes;
+        if self.round.entries_in_flight > 0 {
+            return;
+        }
+        let queued = self.queued;
+        if self.round.has_gathered {
+            self.trial.while_committing.writes += queued;
+            self.trial.while_committing.time += now - entry.since;
         }
         if self.trial.rounds >= TRIAL_ROUNDS && !std::mem::take(&mut self.trial).has_paid() {
             self.skipped_rounds = SKIPPED_ROUNDS;
         }
-        let target = (3 * (answered + queued)).div_ceil(4);
-        let gathers = self.skipped_rounds == 0 && in_flight == 0 && self.is_cpu_bound();
+        let target = (3 * (self.round.writes + queued)).div_ceil(4);
+        let gathers = self.skipped_rounds == 0 && self.is_cpu_bound(pace.latency);
         self.skipped_rounds = self.skipped_rounds.saturating_sub(1);
         self.gathering = (gathers && queued < target).then_some(Gathering {
             since: now,
             queued,
             target,
         });
+        let until = self.wait_for(now, pace.latency).unwrap_or(now);
+        self.deadline = self.deadline.map(|_| until);
     }
-}
-
-/// A shard's work when a round has been applied.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RoundCounts {
-    /// The puts of that round, and those that wait for the next.
-    pub(crate) answered: usize,
-    pub(crate) queued: usize,
-    /// The other rounds in flight.
-    pub(crate) in_flight: usize,
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const STEP: Duration = Duration::from_micros(50);
-
-    /// Runs a shard for two seconds in which entries cost 0.25 ms. `arrivals` gets the step and
-    /// the puts answered ten steps earlier. Returns the mean puts per round and their mean wait.
-    fn run(commit_steps: usize, arrivals: impl Fn(usize, usize) -> usize) -> (f64, Duration) {
-        let (mut pacer, start) = (Pacer::default(), Instant::now());
-        pacer.measure(Duration::from_millis(25), 100);
-        let mut proposed = vec![0; 40_000];
-        let (mut queued, mut in_flight, mut waited) = (0, 0, 0);
-        for step in 0..proposed.len() {
-            let now = start + STEP * step as u32;
-            let before = |steps| step.checked_sub(steps).map_or(0, |at: usize| proposed[at]);
-            let answered = before(commit_steps);
-            if answered > 0 {
-                in_flight -= 1;
-                let counts = RoundCounts {
-                    answered,
-                    queued,
-                    in_flight,
-                };
-                pacer.committed(now, STEP * commit_steps as u32, counts);
-            }
-            queued += arrivals(step, before(commit_steps + 10));
-            if queued > 0 && pacer.holds(now, queued, in_flight).is_none() {
-                pacer.proposed(now, queued);
-                proposed[step] = std::mem::take(&mut queued);
-                in_flight += 1;
-            }
-            waited += queued;
-        }
-        let puts = proposed.iter().sum::<usize>() as f64;
-        let rounds = proposed.iter().filter(|it| **it > 0).count() as f64;
-        (puts / rounds, STEP.mul_f64(waited as f64 / puts))
-    }
-
-    #[test]
-    fn callers_who_wait_for_replies_end_up_in_one_round() {
-        let two_groups = |step, answered| answered + 48 * usize::from([0, 15].contains(&step));
-        let (per_round, _) = run(20, two_groups);
-        assert!(per_round > 95.0, "{per_round}");
-    }
-
-    #[test]
-    fn arrivals_at_a_fixed_rate_wait_only_for_the_round_in_flight() {
-        let (_, wait) = run(20, |step, _| usize::from(step.is_multiple_of(2)));
-        assert!(wait < 11 * STEP, "{wait:?}");
-    }
-
-    #[test]
-    fn a_single_caller_never_waits() {
-        let (_, wait) = run(20, |step, answered| answered + usize::from(step == 0));
-        assert_eq!(wait, Duration::ZERO);
-    }
-
-    #[test]
-    fn rounds_overlap_while_commits_are_slow() {
-        let (_, wait) = run(400, |step, _| usize::from(step.is_multiple_of(20)));
-        assert!(wait < 2 * STEP, "{wait:?}");
-    }
-}
+#[path = "pacing_tests.rs"]
+mod tests;

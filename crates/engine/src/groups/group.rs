@@ -1,13 +1,13 @@
 //! An open group with a local replica.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::entries::InFlight;
+use crate::entries::{InFlight, Pace, PacedEntry};
 use crate::groups::puts::Puts;
 use crate::groups::queue::CommandQueue;
 use crate::raft::{Raft, Replica};
@@ -19,6 +19,7 @@ pub(crate) struct HostEntry {
     pub(crate) number: u64,
     /// Reserved header space, followed by the entry.
     pub(crate) stored: BytesMut,
+    pub(crate) paced: PacedEntry,
 }
 
 /// Ties a local replica to its openraft handle and proposal queues.
@@ -33,6 +34,12 @@ pub(crate) struct Group {
     /// Host entries waiting to be proposed.
     pub(crate) written: Mutex<Vec<HostEntry>>,
     pub(crate) puts: Mutex<Puts>,
+    /// Lock order: after the pacer.
+    pub(crate) pace: Mutex<Pace>,
+    /// The commands that the host last reported for its next entry.
+    pub(crate) host_commands: AtomicUsize,
+    /// Whether the batching rule has released the queued puts.
+    pub(crate) are_puts_due: AtomicBool,
     /// Whether the proposer should trigger a snapshot.
     pub(crate) snapshot_wanted: AtomicBool,
     raft: OnceLock<Raft>,
@@ -53,6 +60,9 @@ impl Group {
             changing: tokio::sync::Mutex::new(()),
             written: Mutex::default(),
             puts: Mutex::new(Puts::new(injected_bugs)),
+            pace: Mutex::default(),
+            host_commands: AtomicUsize::new(0),
+            are_puts_due: AtomicBool::new(false),
             snapshot_wanted: AtomicBool::new(false),
             raft: OnceLock::new(),
         }

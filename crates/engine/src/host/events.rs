@@ -190,6 +190,10 @@ pub(crate) enum Event {
         number: u64,
         unknown: bool,
     },
+    /// The host must propose the batches that the batching rule has held back.
+    RoundDue {
+        group: u32,
+    },
     /// This node was removed from the group, and its replica was deleted.
     MemberRemoved {
         group: u32,
@@ -274,6 +278,7 @@ impl Event {
             | Event::EntryApplied { group, .. }
             | Event::EntryFailed { group, .. }
             | Event::PutsApplied { group, .. }
+            | Event::RoundDue { group }
             | Event::SnapshotMayContinue { group, .. } => Some(*group),
             Event::CommandsRefused { .. }
             | Event::StorageFailed { .. }
@@ -310,6 +315,7 @@ impl Event {
             Event::Results { .. } => event_type::RESULTS,
             Event::Run { .. } => event_type::RUN,
             Event::PutsApplied { .. } => event_type::PUTS_APPLIED,
+            Event::RoundDue { .. } => event_type::ROUND_DUE,
             Event::PutAnswers { .. } => event_type::PUT_ANSWERS,
             Event::EntryApplied { .. } => event_type::ENTRY_APPLIED,
             Event::EntryFailed { .. } => event_type::ENTRY_FAILED,
@@ -360,6 +366,7 @@ impl Event {
             | Event::MemberRemoved { .. }
             | Event::StateLost { .. }
             | Event::Bound { .. }
+            | Event::RoundDue { .. }
             | Event::GroupStopped { .. } => {}
             Event::ResultsWanted { ticket, entry, .. } => {
                 writer.number(*ticket);

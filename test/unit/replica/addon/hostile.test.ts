@@ -36,7 +36,7 @@ const METHODS = [
   ],
   ...["snapshotPiece", "finishSnapshot", "failSnapshot", "resumeTimeFrom", "damaged", "scrub"],
   ...["allowReadLeases", "requestReadLease", "readLease", "requireFeatureLevel", "listShard"],
-  ...["selectKeys", "currentRecordsWithin", "allowPuts"],
+  ...["selectKeys", "currentRecordsWithin", "allowPuts", "mayPropose", "shouldProposeEarly"],
 ] as const satisfies readonly (keyof NativeEngine)[];
 
 let engine: NativeEngine;

@@ -5,7 +5,7 @@ import type { LeaderHook, ValuePerKey } from "../../../../ts/index.ts";
 import { HOOK_BACKLOG_BYTES_MAX } from "../../../../ts/shard/leader/hooks/retry-queue.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { UNACKNOWLEDGED_RESULTS_MS } from "../../../../ts/shard/leader/transfer/handoff-limit.ts";
-import { ProposalPacer } from "../../../../ts/shard/leader/write/pacer.ts";
+import { KeyQueues } from "../../../../ts/shard/leader/write/key-queues.ts";
 import { Admission } from "../../../../ts/shard/leader/write/proposals.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../../../integration/node/support/errors.ts";
@@ -54,9 +54,10 @@ async function open(
 function disableThrottling(): void {
   const admission = vi.spyOn(Admission.prototype, "admits").mockReturnValue(true);
   const slices = vi.spyOn(Slice.prototype, "isOver").mockReturnValue(false);
-  const pacer = vi.spyOn(ProposalPacer.prototype, "holds").mockReturnValue(false);
+  const rounds = vi.spyOn(KeyQueues.prototype, "endTurn");
+  rounds.mockImplementation(KeyQueues.prototype.flush);
   onTestFinished(() => {
-    pacer.mockRestore();
+    rounds.mockRestore();
     admission.mockRestore();
     slices.mockRestore();
   });

@@ -1,6 +1,8 @@
 /** The order in which a leader proposes mutations and commands that it could not run. */
+
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import { keyIdentity } from "../../../../ts/base/codec/key.ts";
+import { scheduler } from "../../../../ts/base/flow/scheduler.ts";
 import type { ValuePerKey } from "../../../../ts/index.ts";
 import { ReplicaContext } from "../../../../ts/replica/machine/context.ts";
 import { Refusal } from "../../../../ts/replica/machine/machine.ts";
@@ -13,7 +15,6 @@ import { Call } from "../../../../ts/shard/commands/calls.ts";
 import { type Sender, Senders } from "../../../../ts/shard/commands/senders.ts";
 import { notYet } from "../../../../ts/shard/format/entry.ts";
 import { KeyQueues } from "../../../../ts/shard/leader/write/key-queues.ts";
-import { ProposalPacer } from "../../../../ts/shard/leader/write/pacer.ts";
 import {
   COMMIT_RATE_WINDOW_MS,
   UNCOMMITTED_BYTES_MIN,
@@ -33,7 +34,11 @@ beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "performance"] }
 afterEach(() => void vi.useRealTimers());
 
 /** Creates key queues that record their proposals and results in the given arrays. */
-function createQueues(written: string[], results: string[], crowd = new ProposalPacer(() => 0)) {
+function createQueues(
+  written: string[],
+  results: string[],
+  mayPropose = (_group: number, _commands: number) => true,
+) {
   const ignore = () => undefined;
   const shard = { group: 1, gate: null, owns: () => true, has: () => true, answer: ignore };
   const key = new CachedKey(shard, "key", keyIdentity("key"), 0, 0, 0);
@@ -46,9 +51,10 @@ function createQueues(written: string[], results: string[], crowd = new Proposal
       findRecords: () => Promise.reject(),
       ...{ findChunks: () => Buffer.alloc(0), lookupId: () => null, pendingHookEvents: () => null },
       ...{ findId: () => null, shardInfo: () => null },
+      ...{ mayPropose, shouldProposeEarly: () => false },
       propose: (_group, number) => void written.push(`entry ${number}`),
     },
-    ...{ group: 1, node: 1, pacer: crowd, time: new ReplicaContext(ignore) },
+    ...{ group: 1, node: 1, time: new ReplicaContext(ignore) },
     ids: { bytesMax: 0, features: undefined as never },
     resume: (run) => run(),
     heap: { bytesMax: 0, isOverfull: false, trim: ignore },
@@ -163,10 +169,9 @@ it("uncommitted bytes are limited by recent throughput, and progress is reported
   expect(workedOff).toHaveBeenCalledTimes(entry);
 });
 
-it("commands held by the pacer are flushed before an urgent entry", () => {
-  const [written, crowd] = [[] as string[], new ProposalPacer(() => 0)];
-  crowd.proposed(1);
-  const { lines, key } = createQueues(written, [], crowd);
+it("commands that wait for a round are flushed before an urgent entry", () => {
+  const written: string[] = [];
+  const { lines, key } = createQueues(written, [], () => false);
   const sender = new Senders().own(1, 1);
   for (const request of [1, 2]) {
     lines.take(key, callOf(sender, request));
@@ -219,13 +224,17 @@ it("commands behind a rejected one are refused without affecting other senders",
   expect(results).toEqual(["9: NOT_YET", "11: 11"]);
 });
 
-it("abandoned entries do not hold back the next round", () => {
-  const crowd = new ProposalPacer(() => 0);
-  const { lines, key } = createQueues([], [], crowd);
-  lines.take(key, callOf(new Senders().own(1, 1), 1));
-  lines.flush();
-  expect(crowd.entries).toBe(1);
-  lines.clear();
-  lines.committed(1, 1, 0, new Map(), 0);
-  expect(crowd.entries).toBe(0);
+it("reports its pending commands, and proposes at the end of the turn in which a round is due", async () => {
+  const [written, pending] = [[] as string[], [] as number[]];
+  const { lines, key } = createQueues(written, [], (_, commands) => pending.push(commands) < 0);
+  const sender = new Senders().own(1, 1);
+  for (const request of [1, 2, 3]) {
+    if (request === 2) key.seal();
+    if (request === 3) lines.roundDue();
+    lines.take(key, callOf(sender, request));
+    lines.endTurn();
+  }
+  expect([pending, written]).toEqual([[1, 2], []]);
+  await scheduler.turnEnd();
+  expect(written).toEqual(["entry 1"]);
 });

@@ -10,7 +10,6 @@ import { CacheEvictor } from "../../../../ts/shard/cache/key-cache.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import type { ShardContext } from "../../../../ts/shard/leader/shard-context.ts";
 import { UNINITIALIZED_INFO } from "../../../../ts/shard/leader/shard-status.ts";
-import { ProposalPacer } from "../../../../ts/shard/leader/write/pacer.ts";
 import { DecodeLimiter } from "../../../../ts/shard/read-cache/key-lookup.ts";
 import { KeyspaceFollowers } from "../../../../ts/shard/read-cache/local-reads.ts";
 import { sleep } from "../../../integration/node/support/waiting.ts";
@@ -62,6 +61,8 @@ function createShard() {
     collectDue: async () => Buffer.alloc(16),
     describeTransactions: () => null,
     mayBeLocked: () => false,
+    mayPropose: () => true,
+    shouldProposeEarly: () => false,
     propose: () => state.proposals++,
     leaseClock: () => state.tick,
     allowReadLeases: () => undefined,
@@ -78,7 +79,6 @@ function createShard() {
     engine,
     callers: { evicted: () => undefined, acknowledged: () => 0 },
     heap: new CacheEvictor(2 ** 30),
-    pacer: new ProposalPacer(() => 0),
     decodeLimiter: new DecodeLimiter(),
     hasOthers: () => true,
     ids: { features: { isEnabled: () => false, isSupported: () => false } },

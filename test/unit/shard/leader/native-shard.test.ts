@@ -12,7 +12,6 @@ import { readLong } from "../../../../ts/shard/format/fields.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { UNINITIALIZED_INFO } from "../../../../ts/shard/leader/shard-status.ts";
 import { LoadedValues } from "../../../../ts/shard/leader/transactions/loaded-values.ts";
-import { ProposalPacer } from "../../../../ts/shard/leader/write/pacer.ts";
 import { shardRead } from "../../../../ts/shard/protocol/requests.ts";
 import { DecodeLimiter } from "../../../../ts/shard/read-cache/key-lookup.ts";
 import { eventFrames } from "../../../simulation/frames.ts";
@@ -67,6 +66,8 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     describeTransactions: () => null,
     collectDue: () => Promise.resolve(Buffer.alloc(16)),
     completeRun: (ticket: number) => answered.push(ticket) > 0,
+    mayPropose: () => true,
+    shouldProposeEarly: () => false,
     propose: (_group: number, _number: number, entry: Uint8Array, length: number) => {
       entries.push(Buffer.from(entry.slice(0, length)));
     },
@@ -87,7 +88,6 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     callerSession: { node: 1, incarnation: 1 },
     submitter: callers,
     heap: new CacheEvictor(2 ** 30),
-    pacer: new ProposalPacer(() => 0),
     decodeLimiter: new DecodeLimiter(),
     spool: { hold: () => expect.unreachable(), find: () => undefined },
     failed: (error: unknown) => void failures.push(error),

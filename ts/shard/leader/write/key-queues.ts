@@ -1,5 +1,6 @@
 /** The core of the write path: queues, batches and commits a shard's commands per key. */
 
+import { Batcher } from "../../../base/flow/batcher.ts";
 import { ENTRY_BYTES_MAX, MUTATION_BYTES_MAX } from "../../../base/limits.ts";
 import type { NativeEngine, UnacknowledgedResults } from "../../../replica/addon/engine-types.ts";
 import { Refusal, type Result } from "../../../replica/machine/machine.ts";
@@ -34,7 +35,6 @@ import { DeferredKeys } from "./deferred-keys.ts";
 import { EntrySessions } from "./entry-sessions.ts";
 import { callsWithCaller, Executor, type ExecutorContext, isLate, writeBatch } from "./executor.ts";
 import { KeyClaim } from "./key-claim.ts";
-import type { ProposalPacer, Proposer } from "./pacer.ts";
 import {
   Admission,
   type AdmissionContext,
@@ -47,6 +47,8 @@ import { type IdSettings, ShardIds, type ShardIdsContext } from "./shard-ids.ts"
 const ENTRY_MUTATIONS_MAX = 512;
 /** Changed keys between two readings of the clock. Reading it for each would slow commands. */
 const MUTATIONS_PER_CLOCK_READ = 8;
+/** Execution time between two questions to the engine about proposing early. */
+const EARLY_CHECK_MS = 0.1;
 
 /** Bytes of values that a bulk command reads or writes per log entry. */
 const BULK_ENTRY_BYTES_MAX: number = 2 * 1024 * 1024;
@@ -59,9 +61,9 @@ export interface KeyQueuesContext
   extends Omit<ExecutorContext, "refresh" | "committed" | "storedResult" | "backlogRefusal"> {
   readonly engine: AsyncLoaderContext["engine"] &
     ShardIdsContext["engine"] &
-    Pick<NativeEngine, "findRecord" | "propose" | "pendingHookEvents">;
+    Pick<NativeEngine, "findRecord" | "pendingHookEvents"> &
+    Pick<NativeEngine, "propose" | "mayPropose" | "shouldProposeEarly">;
   readonly group: number;
-  readonly pacer: ProposalPacer;
   readonly ids: IdSettings;
   readonly heap: AdmissionContext["heap"];
   /** This node's id. */
@@ -108,7 +110,7 @@ const NO_CALLS: readonly Call[] = [];
  * 3. **Execute.** `Executor` runs the command on the cached value and adds it to the key's batch.
  *    If the command throws, the key rolls back to its `Savepoint`.
  * 4. **Propose.** At the end of the turn, `flush` encodes each batch as a mutation: base version,
- *    new value and results. `ProposalPacer` may make that earlier or later.
+ *    new value and results. The engine's batching rule may make that earlier or later.
  * 5. **Replicate.** The engine persists and commits the entry. Each replica accepts a mutation only
  *    if the base version, the key's ownership and the senders' sessions still permit it.
  * 6. **Reply.** `committed` receives the apply result. An accepted batch notifies the hook and
@@ -137,10 +139,17 @@ export class KeyQueues {
   private readonly overtakenLoads = new Set<CachedKey>();
   readonly sessions: EntrySessions = new EntrySessions();
   readonly inFlight: InFlightEntries = new InFlightEntries();
-  private readonly member: Proposer = { inFlight: this.inFlight, write: () => this.writeInTurn() };
+  /** The commands in the open batches, and those queued on keys since the last commit. */
+  private executed = 0;
+  private blocked = 0;
+  /** Whether the engine has released the batches, which then wait only for the end of the turn. */
+  private isRoundDue = false;
+  private readonly roundBatcher = new Batcher(() => this.joinRound());
   /** When the clock was first read for the open batches in this tick, and their number at the last. */
   private timedSince: number | null = null;
   private timedMutations = 0;
+  /** The execution time at which the engine was last asked about them. */
+  private checkedMs = 0;
   private readonly executor: Executor;
   private readonly alarms: AlarmContext;
   /** The hook's delivery mark and retry queue. */
@@ -269,6 +278,7 @@ export class KeyQueues {
 
   private wait(key: CachedKey, call: Call): void {
     if (key.firedAlarm !== null) key.overtaken ??= { since: this.context.time.now, times: 0 };
+    this.blocked++;
     key.wait(call);
   }
 
@@ -358,11 +368,12 @@ export class KeyQueues {
     if (length < this.timedMutations + MUTATIONS_PER_CLOCK_READ) return false;
     const now = performance.now();
     this.timedMutations = length;
-    this.timedSince ??= now;
+    if (this.timedSince === null) [this.timedSince, this.checkedMs] = [now, 0];
     const executionMs = now - this.timedSince;
-    return (
-      executionMs > 0 && this.context.pacer.isWorthOverlapping(this.member, length, executionMs)
-    );
+    if (executionMs < this.checkedMs + EARLY_CHECK_MS) return false;
+    this.checkedMs = executionMs;
+    const { engine, group } = this.context;
+    return engine.shouldProposeEarly(group, this.executed, Math.floor(executionMs * 1000));
   }
 
   /** Whether nothing is queued or in flight. */
@@ -428,6 +439,7 @@ export class KeyQueues {
     done[0]?.add(call);
     this.sessions.add(call);
     this.open = [];
+    this.executed = 0;
     // A tally has checked its values, and a restored one may be the work of many commands.
     this.write(done, 0, Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
     this.sessions.clear();
@@ -468,14 +480,23 @@ export class KeyQueues {
     if (this.mark.flush()) await new Promise<void>((resolve) => this.onceIdle(resolve));
   }
 
-  /** Flushes at the end of a turn. Entries with only mutations may wait for the pacer. */
+  /** Flushes at the end of a turn. Entries with only mutations may wait for the engine's next round. */
   endTurn(): void {
-    const mayWait = this.sections.length === 0 && this.unproposed > 0;
+    const { engine, group } = this.context;
     this.timedSince = null;
-    if (!mayWait || !this.context.pacer.holds(this.member)) this.flush();
+    if (this.sections.length > 0) this.flush();
+    else if (this.unproposed === 0 || this.isRoundDue) return;
+    else if (engine.mayPropose(group, this.executed + this.blocked)) this.flush();
   }
 
-  private writeInTurn(): void {
+  /** Proposes the held batches at the end of the turn, so that callers just answered join them. */
+  roundDue(): void {
+    this.isRoundDue = true;
+    this.roundBatcher.addForTurn();
+  }
+
+  private joinRound(): void {
+    this.isRoundDue = false;
     try {
       this.flush();
     } catch (error) {
@@ -490,7 +511,7 @@ export class KeyQueues {
     const parts = [...open, ...batched, ...sections];
     this.open = [];
     this.timedSince = null;
-    this.timedMutations = 0;
+    this.timedMutations = this.executed = 0;
     if (batched.length > 0) this.batched = [];
     this.sections = [];
     for (let from = 0; from < parts.length; ) from = this.write(parts, from);
@@ -508,8 +529,8 @@ export class KeyQueues {
     effects: ReadonlyMap<number, Effect>,
     deliveredAt: number,
   ): void {
-    const { parts, first, round, bytes, onApplied } = this.inFlight.take(number);
-    this.context.pacer.completed(round, parts.length);
+    const { parts, first, bytes, onApplied } = this.inFlight.take(number);
+    this.blocked = 0;
     this.deferred.begin(deliveredAt);
     let version = since;
     let place = first;
@@ -549,9 +570,8 @@ export class KeyQueues {
     this.admission.clear();
     this.deferred.clear();
     this.ids.waiting = [];
-    for (const { round, parts } of this.inFlight.clear())
-      this.context.pacer.completed(round, parts.length);
-    this.timedMutations = 0;
+    this.inFlight.clear();
+    this.timedMutations = this.executed = this.blocked = 0;
     this.mark.clear();
   }
 
@@ -624,6 +644,7 @@ export class KeyQueues {
   private run(key: CachedKey, call: Call): void {
     this.sessions.add(call);
     this.openBatch(key);
+    this.executed++;
     const { extraBytes } = key;
     this.executor.run(this.values.refresh(key), call);
     this.admission.ran(key, extraBytes);
@@ -638,7 +659,7 @@ export class KeyQueues {
     bytesMax: number = ENTRY_BYTES_MAX,
     mutationBytesMax: number = MUTATION_BYTES_MAX,
   ): number {
-    const { engine, group, node, time, pacer } = this.context;
+    const { engine, group, node, time } = this.context;
     const writer = EntryWriter.take();
     const first = this.sessions.begin(writer, node, time.now) + this.mark.addTo(writer);
     let end = from;
@@ -657,11 +678,8 @@ export class KeyQueues {
     const written = end - from === parts.length ? parts : parts.slice(from, end);
     this.admission.proposed(writer.length, end - from);
     const { length } = writer;
-    writer.proposeLeadingFragments(engine, group, () =>
-      this.inFlight.add([], 0, pacer.proposed(0), 0),
-    );
-    const number = this.inFlight.add(written, first, pacer.proposed(written.length), length);
-    writer.propose(engine, group, number);
+    writer.proposeLeadingFragments(engine, group, () => this.inFlight.add([], 0, 0));
+    writer.propose(engine, group, this.inFlight.add(written, first, length));
     return end;
   }
 }

@@ -170,8 +170,6 @@ class ProposedEntry {
   readonly parts: readonly (CachedKey | ControlSection)[];
   /** The section index of the first part. */
   readonly first: number;
-  /** The `ProposalPacer` round in which it was proposed. */
-  readonly round: number;
   readonly bytes: number;
   readonly since: number = performance.now();
   /** Called after all of the entry's results have been delivered. */
@@ -181,18 +179,16 @@ class ProposedEntry {
     number: number,
     parts: readonly (CachedKey | ControlSection)[],
     first: number,
-    round: number,
     bytes: number,
   ) {
     this.bytes = bytes;
-    this.round = round;
     this.number = number;
     this.parts = parts;
     this.first = first;
   }
 }
 
-const NO_ENTRY = new ProposedEntry(0, [], 0, -1, 0);
+const NO_ENTRY = new ProposedEntry(0, [], 0, 0);
 
 /** A shard's proposed entries that have not been applied yet. */
 export class InFlightEntries {
@@ -227,14 +223,9 @@ export class InFlightEntries {
   }
 
   /** Registers an entry and returns its proposal number. */
-  add(
-    parts: readonly (CachedKey | ControlSection)[],
-    first: number,
-    round: number,
-    bytes: number,
-  ): number {
+  add(parts: readonly (CachedKey | ControlSection)[], first: number, bytes: number): number {
     this.bytes += bytes;
-    this.entries.push(new ProposedEntry(++this.last, parts, first, round, bytes));
+    this.entries.push(new ProposedEntry(++this.last, parts, first, bytes));
     return this.last;
   }
 
@@ -267,9 +258,9 @@ export class InFlightEntries {
     return true;
   }
 
-  /** Abandons and returns all entries. */
-  clear(): ProposedEntry[] {
-    return this.entries.splice(0);
+  /** Abandons all entries. */
+  clear(): void {
+    this.entries.length = 0;
   }
 
   private placeOf(number: number): number {

@@ -1,0 +1,119 @@
+//! Applies the batching rule to the puts and the host's entries of all shards.
+
+use std::cmp;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::commands::proposer::Proposer;
+use crate::entries::{PacedEntry, Pacer};
+use crate::groups::{Destination, Group};
+use crate::host::Event;
+use crate::world::busy_time;
+
+/// Who encodes a shard's entry.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Writer {
+    Puts,
+    Host,
+}
+
+/// A shard's puts, or its host's batches.
+pub(super) struct Source(Arc<Group>, Writer);
+
+impl Ord for Source {
+    fn cmp(&self, other: &Self) -> cmp::Ordering {
+        (self.0.id, self.1).cmp(&(other.0.id, other.1))
+    }
+}
+
+impl PartialOrd for Source {
+    fn partial_cmp(&self, other: &Self) -> Option<cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Source {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Source {}
+
+impl Proposer {
+    /// Whether a writer may propose its queued `writes` now. If not, it is told when it must.
+    pub(crate) fn admits(&self, group: &Arc<Group>, writer: Writer, writes: usize) -> bool {
+        let source = Source(group.clone(), writer);
+        self.pace(|pacer, now| pacer.admits(now, source, *group.pace.lock(), writes))
+    }
+
+    /// See [`Pacer::is_worth_overlapping`].
+    pub(crate) fn is_worth_overlapping(
+        &self,
+        group: &Group,
+        writes: usize,
+        execution: Duration,
+    ) -> bool {
+        (self.pacer.lock()).is_worth_overlapping(*group.pace.lock(), writes, execution)
+    }
+
+    /// Counts an entry that is about to be proposed.
+    pub(crate) fn begin_entry(
+        &self,
+        group: &Arc<Group>,
+        writer: Writer,
+        writes: usize,
+    ) -> PacedEntry {
+        let (source, mut pacer) = (Source(group.clone(), writer), self.pacer.lock());
+        pacer.proposed(
+            Instant::now(),
+            (&source, &mut group.pace.lock()),
+            writes,
+            busy_time,
+        )
+    }
+
+    /// Ends an entry. Must precede its replies, so that the next round can wait for their callers.
+    pub(super) fn end_entry(&self, group: &Group, entry: PacedEntry) {
+        self.pace(|pacer, now| pacer.ended(now, &mut group.pace.lock(), entry));
+    }
+
+    /// Wakes the task if its timer is now too late. The task releases a round only after the events
+    /// and replies that are being produced, and after the writes that arrived with this one.
+    fn pace<T>(&self, change: impl FnOnce(&mut Pacer<Source>, Instant) -> T) -> T {
+        let mut pacer = self.pacer.lock();
+        let before = pacer.deadline();
+        let result = change(&mut pacer, Instant::now());
+        let is_earlier = (pacer.deadline()).is_some_and(|at| before.is_none_or(|it| at < it));
+        drop(pacer);
+        if is_earlier {
+            self.notify();
+        }
+        result
+    }
+
+    /// Releases the waiting writers if their round is due. Returns when to call it again.
+    pub(super) fn release_round(&self) -> Option<Instant> {
+        let mut pacer = self.pacer.lock();
+        pacer.deadline()?;
+        let (due, deadline) = (pacer.take_due(Instant::now()), pacer.deadline());
+        drop(pacer);
+        for Source(group, writer) in due {
+            match writer {
+                Writer::Host => group
+                    .replica
+                    .events
+                    .push(Event::RoundDue { group: group.id }),
+                Writer::Puts => {
+                    group.are_puts_due.store(true, Ordering::Relaxed);
+                    self.list(&Destination::Local(group));
+                    self.notify();
+                }
+            }
+        }
+        deadline
+    }
+}
