@@ -1,6 +1,6 @@
 /** Publish and subscribe between processes. */
 
-import { decodeValue, encodeValue } from "../base/codec/value.ts";
+import { decodeValue, encodeWithin } from "../base/codec/value.ts";
 import { escapeControls } from "../base/escape.ts";
 import {
   checkArguments,
@@ -62,10 +62,10 @@ export class Channels<Message = unknown> implements AsyncDisposable {
       checkArguments(arguments, { usage: "publish(channel, message)", count: 2, remedy });
       this.check(channel);
       if (message === undefined) throw invalidOption("The message", message, "defined, or null");
-      const content = encodeValue(message);
-      if (content.length <= MESSAGE_BYTES_MAX) return await this.messages.publish(channel, content);
+      const content = encodeWithin(message, MESSAGE_BYTES_MAX);
+      if (content !== null) return await this.messages.publish(channel, content);
       throw optionError(
-        `The message takes ${content.length} bytes, but the limit is ${MESSAGE_BYTES_MAX}. Store it, and publish its key.`,
+        `The message takes more than ${MESSAGE_BYTES_MAX} bytes, which is the limit. Store it, and publish its key.`,
       );
     } catch (error) {
       await nextTurn();

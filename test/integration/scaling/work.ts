@@ -5,6 +5,8 @@ import { loadBinding } from "../../../ts/replica/addon/binding.ts";
 
 const counted = { entries: 0, bytesWritten: 0, requests: 0, bytesRead: 0 };
 
+let sent = 0;
+
 /** Amounts of work. A request is a batch of commands or an RPC. */
 export type Work = Readonly<Record<keyof typeof counted | "retries" | "objectsDecoded", number>>;
 
@@ -30,6 +32,12 @@ export function observeEngines(): void {
     counted.bytesWritten += bytes as number;
   });
   for (const name of ["submit", "callNode", "readValues"]) observe(name, () => counted.requests++);
+  observe("submit", ([, bytes]) => {
+    sent += bytes as number;
+  });
+  observe("callNode", ([, body]) => {
+    sent += (body as Uint8Array).length;
+  });
   const countBytes = (result: unknown) => {
     if (ArrayBuffer.isView(result)) counted.bytesRead += result.byteLength;
   };
@@ -39,6 +47,11 @@ export function observeEngines(): void {
       else countBytes(result);
     });
   }
+}
+
+/** The bytes of all commands and RPCs so far, including repeated ones, and of their responses. */
+export function bytesMoved(): number {
+  return sent + counted.bytesRead;
 }
 
 /** The work so far. Retries are those of `members`; a client's show as requests. */

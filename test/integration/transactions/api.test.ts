@@ -261,15 +261,22 @@ it("a sliding TTL is renewed by a transaction without causing a conflict", async
 
 it("a burst of large transactions is paced instead of being held in memory at once", async () => {
   const { node, kv } = await startBank(1);
+  let [started, committed, mostAtOnce] = [0, 0, 0];
   const large: ValuePerKey<string, number, null, null, null, number> = {
-    command: () => [null, 1, "x".repeat(1_000_000), 1],
+    command() {
+      mostAtOnce = Math.max(mostAtOnce, ++started - committed);
+      return [null, 1, "x".repeat(1_000_000), 1];
+    },
     query: ({ length }) => [length, 1],
   };
   const values = await kv.openKeyspace("large", large, null, { maxShards: 1 });
   const keys = [...Array(40).keys()];
-  await Promise.all(keys.map((key) => kv.atomic().command(values, key, null).commit(PATIENT)));
+  const write = (key: number) => kv.atomic().command(values, key, null).commit(PATIENT);
+  await Promise.all(keys.map((key) => write(key).then(() => committed++)));
   expect(await collect(values.keys())).toHaveLength(40);
-  expect(await node.fleet.metrics()).toMatch(/retries_total\{reason="overloaded"\} [1-9]/);
+  // The next 8 MiB may start before the callers of the previous ones have resumed.
+  expect(mostAtOnce).toBeLessThan(30);
+  expect(await node.fleet.metrics()).not.toMatch(/retries_total\{reason="overloaded"\} [1-9]/);
 });
 
 it.each([1, 8])("values beyond the memory limit are refused early on %i shards", async (shards) => {

@@ -19,14 +19,16 @@ class PlainCopier {
   /** An upper bound on the encoded size so far. */
   bytes = PART_BYTES;
   private readonly root: object;
+  private readonly bytesMax: number;
   private partsLeft: number;
   private readonly isRetained: boolean;
   /** The first nested object. Most values have at most one, so `others` is created lazily. */
   private inner: unknown = null;
   private others: SeenObjects | null = null;
 
-  constructor(root: object, partsMax: number, isRetained: boolean) {
+  constructor(root: object, bytesMax: number, partsMax: number, isRetained: boolean) {
     this.root = root;
+    this.bytesMax = bytesMax;
     this.partsLeft = partsMax;
     this.isRetained = isRetained;
   }
@@ -75,6 +77,7 @@ class PlainCopier {
     this.bytes += PART_BYTES;
     if (typeof value === "string") {
       this.bytes += 3 * value.length;
+      if (this.bytes > this.bytesMax) return undefined;
       return this.isRetained ? detachString(value) : value;
     }
     if (isPrimitive(value)) return typeof value === "bigint" ? undefined : value;
@@ -108,7 +111,7 @@ export function copyPlain(
   isRetained = false,
 ): object | undefined {
   try {
-    const copier = new PlainCopier(value, partsMax, isRetained);
+    const copier = new PlainCopier(value, bytesMax, partsMax, isRetained);
     const copy = copier.object(value, 0);
     return copier.bytes > bytesMax ? undefined : copy;
   } catch {

@@ -64,6 +64,8 @@ function putNatively(w: Writer, start: number, text: string): boolean {
 }
 
 function writeLongText(w: Writer, text: string): void {
+  // Before the text is flattened and scanned, in case it exceeds the writer's limit.
+  w.reserve(text.length);
   if (ABOVE_LATIN1.test(text)) {
     writeWideText(w, text);
     return;

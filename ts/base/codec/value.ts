@@ -10,7 +10,7 @@ import { copyPlain, copyUnchecked, freeze, isConstant } from "./plain-copy.ts";
 import { corrupted, Reader } from "./reader.ts";
 import { TAG } from "./tags.ts";
 import { detachString, writeText } from "./text.ts";
-import { Writer } from "./writer.ts";
+import { LimitReached, Writer } from "./writer.ts";
 
 export { isPrimitive };
 
@@ -43,6 +43,22 @@ export function writeValue(w: Writer, value: unknown): void {
     encoding.clear();
     idle = encoding;
   }
+}
+
+/** Like `writeValue`, but stops soon after `bytesMax`. It then writes nothing and returns `false`. */
+export function writeValueWithin(w: Writer, value: unknown, bytesMax: number): boolean {
+  const start = w.length;
+  w.limit = start + bytesMax;
+  try {
+    writeValue(w, value);
+    if (w.length <= w.limit) return true;
+  } catch (error) {
+    if (!(error instanceof LimitReached)) throw error;
+  } finally {
+    w.limit = Number.POSITIVE_INFINITY;
+  }
+  w.length = start;
+  return false;
 }
 
 /**
@@ -147,6 +163,12 @@ export function encodeValue(value: unknown): Uint8Array {
   return encodeToScratch(value).copy();
 }
 
+/** Like `encodeValue`, but stops soon after `bytesMax` and returns `null`. */
+export function encodeWithin(value: unknown, bytesMax: number): Uint8Array | null {
+  const w = freeWriter();
+  return writeValueWithin(w, value, bytesMax) ? w.copy() : null;
+}
+
 /** Encodes a value into shared memory, which is valid until the next encoding. */
 export function encodeBorrowed(value: unknown): Uint8Array {
   const { bytes, length } = encodeToScratch(value);
@@ -163,12 +185,17 @@ let shared = new Writer(SHARED_BYTES);
  * because typed arrays above 64 bytes are allocated off-heap, which costs more than the encoding.
  */
 export function encodePooled(value: unknown): Uint8Array {
-  if (isEncoding()) return encodeValue(value);
+  return encodePooledWithin(value, Number.POSITIVE_INFINITY) as Uint8Array;
+}
+
+/** Like `encodePooled`, but stops soon after `bytesMax` and returns `null`. */
+export function encodePooledWithin(value: unknown, bytesMax: number): Uint8Array | null {
+  if (isEncoding()) return encodeWithin(value, bytesMax);
   const start = shared.length;
-  writeValue(shared, value);
-  const bytes = shared.bytes.subarray(start, shared.length);
+  const fits = writeValueWithin(shared, value, bytesMax);
+  const bytes = fits ? shared.bytes.subarray(start, shared.length) : null;
   // This also retires a slab that has grown to fit a large value.
-  if (shared.length > SHARED_BYTES - SHARED_LEFT_MIN) shared = new Writer(SHARED_BYTES);
+  if (!fits || shared.length > SHARED_BYTES - SHARED_LEFT_MIN) shared = new Writer(SHARED_BYTES);
   return bytes;
 }
 
@@ -191,6 +218,15 @@ export function copyValue<T>(value: T): T {
   return (copyPlain(value as object) ?? decodeValue(encodeToScratch(value).bytes)) as T;
 }
 
+/** Like `copyValue`, but returns `TOO_LARGE` instead of copying more than `bytesMax`. */
+export function copyWithin<T>(value: T, bytesMax: number): T | typeof TOO_LARGE {
+  if (isPrimitive(value)) return value;
+  const copy = copyPlain(value as object, bytesMax, bytesMax);
+  if (copy !== undefined) return copy as T;
+  const w = freeWriter();
+  return writeValueWithin(w, value, bytesMax) ? (decodeValue(w.bytes) as T) : TOO_LARGE;
+}
+
 /**
  * Captures a value's current content for `copyCaptured`. Returns `TOO_LARGE` if it may exceed
  * `bytesMax`. A value with more than `partsMax` parts is kept encoded, off the V8 heap. For
@@ -209,8 +245,8 @@ export function captureValue(
   if (isPrimitive(value) && typeof value !== "bigint") return value;
   const copy = copyPlain(value as object, bytesMax, partsMax, isRetained);
   if (copy !== undefined) return copy;
-  const bytes = encodePooled(value);
-  return bytes.length > bytesMax ? TOO_LARGE : new EncodedCapture(bytes);
+  const bytes = encodePooledWithin(value, bytesMax);
+  return bytes === null ? TOO_LARGE : new EncodedCapture(bytes);
 }
 
 /** Returns a fresh copy of a captured value. */
@@ -263,12 +299,15 @@ function markReferences(w: Writer, start: number): void {
 export function toCloneError(value: unknown, error: unknown): RaftKVError {
   if (error instanceof RaftKVError) return error;
   let problem: string | undefined;
+  const w = new Writer();
   try {
-    writeLeniently(new Writer(), value, new Encoding(), (path, kind) => {
+    writeLeniently(w, value, new Encoding(), (path, kind) => {
+      // The rest of the value may be of any size.
+      w.limit = 0;
       problem ??= `${describePath(path)} is ${kind}`;
     });
   } catch {
-    // The second pass failed too, so the path stays unknown.
+    // The second pass has stopped, or it failed too and the path stays unknown.
   }
   return new RaftKVError(
     "DATA_CLONE",

@@ -4,6 +4,16 @@ import { WRITER_BYTES_MAX } from "../limits.ts";
 
 const INITIAL_BYTES = 1024;
 
+/** The most that a codec reserves beyond what it writes. */
+const RESERVE_SLACK_BYTES = 1024;
+
+/** Thrown by a writer that would have to grow beyond its `limit`. */
+export class LimitReached extends RaftKVError {
+  constructor() {
+    super("DATA_CLONE", "The value is too large.");
+  }
+}
+
 /** A growable output buffer. Its content is the first `length` bytes of `bytes`. */
 export class Writer {
   /** Replaced on growth, so do not hold it across a write. Its length is a multiple of 4. */
@@ -16,6 +26,8 @@ export class Writer {
   text: Buffer;
   /** Number of bytes written. */
   length: number;
+  /** The length beyond which it does not grow. Memory that it already has may still be filled. */
+  limit: number = Number.POSITIVE_INFINITY;
 
   constructor(initialBytes: number = INITIAL_BYTES) {
     const memory = new ArrayBuffer(Math.max(64, (initialBytes + 3) & ~3));
@@ -43,6 +55,7 @@ export class Writer {
 
   private grow(count: number): void {
     const needed = this.length + count;
+    if (needed > this.limit + RESERVE_SLACK_BYTES) throw new LimitReached();
     if (needed > WRITER_BYTES_MAX) {
       throw new RaftKVError(
         "DATA_CLONE",

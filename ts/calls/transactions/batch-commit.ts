@@ -2,6 +2,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import type { MemberPlan } from "../../shard/protocol/transaction-messages.ts";
+import { Admission } from "./admission.ts";
 import { BatchRefusals, type Part, type Refused } from "./batch-refusals.ts";
 import type { Ticket } from "./call-order.ts";
 import { type Batched, KeyBatcher } from "./key-batcher.ts";
@@ -409,6 +410,7 @@ function append({ operations }: PlannedKey, part: Part<BatchMember>): void {
 /** Routes a node's commits: alone on idle keys, and in batches on busy ones. */
 export class CommitBatches {
   private readonly committer: Committer;
+  private readonly admission = new Admission();
   private readonly batcher = new KeyBatcher<BatchMember>(async (members, limit) => {
     await this.run(members, limit);
     return [];
@@ -428,9 +430,11 @@ export class CommitBatches {
     for (;;) {
       if (!history.isNext) await history.untilNext();
       history.limit.check();
-      if (history.isAlone) return this.attemptAlone(commit, history);
-      const hasNeighbours = ticket !== undefined && !(ticket.isFirst && ticket.isLast);
+      const permit = this.admission.enter(commit.keys, history.limit);
       try {
+        if (permit.granted !== undefined) await permit.granted;
+        if (history.isAlone) return await this.attemptAlone(commit, history);
+        const hasNeighbours = ticket !== undefined && !(ticket.isFirst && ticket.isLast);
         history.inviteSuccessors();
         if (!hasNeighbours && !batcher.isBusy(commit.keys, history.batchClass))
           return await batcher.occupy(commit.keys, history, this.attemptAlone(commit, history));
@@ -439,6 +443,7 @@ export class CommitBatches {
         const failure = await member.outcome;
         if (!member.isEarly) return failure;
       } finally {
+        permit.release();
         if (ticket !== undefined) ticket.offer = undefined;
       }
     }

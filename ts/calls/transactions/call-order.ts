@@ -1,6 +1,7 @@
 /** Keeps a caller's writes from overtaking its earlier `atomic` operations and starting watches. */
+import { encodeArgument } from "../../base/codec/argument.ts";
 import { type Key, type KeyIdentity, keyIdentity } from "../../base/codec/key.ts";
-import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { decodeValue } from "../../base/codec/value.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { REQUESTS_IN_FLIGHT_MAX } from "../../base/limits.ts";
 import {
@@ -224,7 +225,7 @@ export class CallOrder {
     if (this.heldCommands >= REQUESTS_IN_FLIGHT_MAX)
       throw overloadError("commands_in_flight", where);
     if (this.heldBytes >= WAITING_BYTES_MAX) throw overloadError("command_bytes", where);
-    const encoded = encodeValue(argument);
+    const encoded = encodeArgument(argument);
     const ticket = this.enter([target]);
     const since = performance.now();
     this.heldCommands++;

@@ -1,12 +1,15 @@
 /**
  * Carries transaction requests between nodes in batches. A reply must not wait for the rest of its
  * batch, which may be queued behind the very locks that the reply would release. Replies therefore
- * return on whichever of the caller's RPCs is open, and the caller always keeps one open.
+ * return on whichever of the caller's RPCs is open, and the caller always keeps one open. It asks
+ * about requests that take long, and gives up only on those that the peer is no longer serving.
  */
 import { RaftKVError } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
+import { pause } from "../../base/flow/deadline.ts";
 import { TRANSACTION_BYTES_MAX } from "../../base/limits.ts";
 import {
+  BUSY,
   ELSEWHERE,
   type TransactionReply,
   type TransactionRequest,
@@ -21,13 +24,21 @@ const CALL = "transactions";
 const HOLD_MS = 300;
 /** The time after which an RPC's peer counts as unresponsive. */
 const CALL_MS = 1_000;
-/** The time after which a request's reply counts as lost. */
+/** The time without news of a request after which the peer is asked about it. */
+const INQUIRY_MS = 1_000;
+/** The time without news after which its reply counts as lost. */
 const REPLY_MS = 3_000;
+/** Bytes in unanswered RPCs at which larger requests wait, instead of timing out on the way. */
+const OPEN_BYTES_MAX: number = 2 * TRANSACTION_BYTES_MAX;
+const SMALL_BYTES_MAX: number = 4 * 1024;
+/** The delay after an RPC that found a queue full. */
+const BUSY_DELAY_MS = 20;
 /** Requests of one node that are served concurrently. */
 const REQUESTS_PER_CALLER_MAX = 10_000;
 
 type Sent = readonly [id: number, group: number, request: TransactionRequest];
-type Answered = readonly [id: number, reply: TransactionReply];
+/** `null` answers an inquiry: the request is still being served. */
+type Answered = readonly [id: number, reply: TransactionReply | null];
 
 /** Serves one request. Never rejects. */
 export type Serve = (group: number, request: unknown, caller: Caller) => Promise<TransactionReply>;
@@ -48,7 +59,7 @@ export class TransactionChannel {
     calls.handle(CALL, (message, caller) => this.receive(message, caller), { fromClients: true });
   }
 
-  /** Sends a request of about `bytes` to a node. Resolves within seconds, and never rejects. */
+  /** Sends a request of about `bytes` to a node. Never rejects. */
   send(
     node: number,
     group: number,
@@ -63,7 +74,7 @@ export class TransactionChannel {
     return link.send([++this.lastId, group, request], bytes);
   }
 
-  private receive({ requests }: RpcMessage, caller: Caller): Promise<Answered[]> {
+  private receive({ requests, inquiries }: RpcMessage, caller: Caller): Promise<Answered[]> {
     if (!Array.isArray(requests) || !requests.every(Array.isArray))
       throw new RaftKVError("INVALID_ARGUMENT", "malformed transaction request");
     const name = `${caller.node}/${caller.incarnation}`;
@@ -72,20 +83,24 @@ export class TransactionChannel {
     const mailbox: Mailbox = this.mailboxes.get(name) ?? new Mailbox(onIdle);
     this.mailboxes.set(name, mailbox);
     for (const [id, group, request] of requests) {
-      const reply = mailbox.isFull
-        ? Promise.resolve(ELSEWHERE)
-        : this.serve(group, request, caller);
+      const reply = mailbox.isFull ? Promise.resolve(BUSY) : this.serve(group, request, caller);
       mailbox.expect(id, reply);
     }
+    if (Array.isArray(inquiries)) mailbox.confirm(inquiries);
     return mailbox.open();
   }
 }
 
 interface Outstanding {
   readonly group: number;
-  readonly since: number;
+  readonly bytes: number;
   readonly resolve: (reply: TransactionReply) => void;
+  /** When the peer last confirmed that it has the request. */
+  confirmedAt: number;
 }
+
+/** A large request that waits for room. */
+type Held = readonly [sent: Sent, outstanding: Outstanding];
 
 /** The calling side: the requests to one node. */
 class Link {
@@ -93,8 +108,13 @@ class Link {
   private readonly node: number;
   private readonly onUnresponsive: (node: number, group: number) => void;
   private readonly onIdle: () => void;
-  /** By id, oldest first. */
+  /** By id. */
   private readonly outstanding = new Map<number, Outstanding>();
+  private outstandingBytes = 0;
+  private readonly held: Held[] = [];
+  private inquiries: number[] = [];
+  private inquiredAt = performance.now();
+  private openBytes = 0;
   private unsent: Sent[] = [];
   private unsentBytes = 0;
   private openCalls = 0;
@@ -117,12 +137,24 @@ class Link {
 
   send(sent: Sent, bytes: number): Promise<TransactionReply> {
     return new Promise((resolve) => {
-      this.outstanding.set(sent[0], { group: sent[1], since: performance.now(), resolve });
-      this.unsent.push(sent);
-      this.unsentBytes += bytes;
-      if (this.unsentBytes > TRANSACTION_BYTES_MAX) this.call();
-      else this.batcher.add();
+      const outstanding = { group: sent[1], bytes, resolve, confirmedAt: Infinity };
+      const mustWait = bytes > SMALL_BYTES_MAX && (this.held.length > 0 || this.isFull);
+      if (mustWait) this.held.push([sent, outstanding]);
+      else this.add(sent, outstanding);
     });
+  }
+
+  private get isFull(): boolean {
+    return this.openBytes + this.unsentBytes >= OPEN_BYTES_MAX;
+  }
+
+  private add(sent: Sent, outstanding: Outstanding): void {
+    this.outstanding.set(sent[0], outstanding);
+    this.outstandingBytes += outstanding.bytes;
+    this.unsent.push(sent);
+    this.unsentBytes += outstanding.bytes;
+    if (this.unsentBytes > TRANSACTION_BYTES_MAX) this.call();
+    else this.batcher.add();
   }
 
   private flush(): void {
@@ -130,17 +162,27 @@ class Link {
   }
 
   private call(): void {
-    const { unsent: requests, unsentBytes } = this;
+    const { unsent: requests, unsentBytes, inquiries } = this;
     this.unsent = [];
+    this.inquiries = [];
     this.unsentBytes = 0;
     this.openCalls++;
+    this.openBytes += unsentBytes;
+    // The peer may be busy with the earlier requests, and they may still be on their way.
+    const timeout = timeoutForPayload(CALL_MS, Math.min(this.outstandingBytes, OPEN_BYTES_MAX));
     this.calls
-      .call(this.node, { type: CALL, requests }, timeoutForPayload(CALL_MS, unsentBytes))
+      .call(
+        this.node,
+        { type: CALL, requests, ...(inquiries.length > 0 && { inquiries }) },
+        timeout,
+      )
       .then(
-        (answers) => this.answered(answers as Answered[]),
+        (answers) => this.answered(requests, answers as Answered[]),
         (error: unknown) => this.failed(requests, error),
       )
       .then(() => {
+        this.openBytes -= unsentBytes;
+        while (this.held.length > 0 && !this.isFull) this.add(...(this.held.shift() as Held));
         if (--this.openCalls > 0) return;
         if (this.outstanding.size === 0) this.onIdle();
         // The callers that were just answered may have requests to send along.
@@ -148,27 +190,54 @@ class Link {
       });
   }
 
-  private answered(answers: readonly Answered[]): void {
-    for (const [id, reply] of answers) this.settle(id, reply);
+  private answered(requests: readonly Sent[], answers: readonly Answered[]): void {
     const now = performance.now();
-    for (const [id, { since }] of this.outstanding) {
-      if (now - since < REPLY_MS) break;
-      this.settle(id, UNKNOWN);
+    const confirm = (id: number) => {
+      const outstanding = this.outstanding.get(id);
+      if (outstanding !== undefined) outstanding.confirmedAt = now;
+    };
+    for (const [id, reply] of answers) {
+      if (reply === null) confirm(id);
+      else this.settle(id, reply);
+    }
+    for (const [id] of requests) confirm(id);
+    if (now - this.inquiredAt >= HOLD_MS) this.inquire(now);
+  }
+
+  /** A leader of 0.4.0 ignores inquiries, so its replies count as lost once they are late. */
+  private inquire(now: number): void {
+    // After a stall of either side, the peer gets the chance to answer first.
+    const hasStalled = now - this.inquiredAt > INQUIRY_MS;
+    this.inquiredAt = now;
+    this.inquiries = [];
+    for (const [id, { confirmedAt }] of this.outstanding) {
+      if (now - confirmedAt >= REPLY_MS && !hasStalled) this.settle(id, UNKNOWN);
+      else if (now - confirmedAt >= INQUIRY_MS) this.inquiries.push(id);
     }
   }
 
   /** A lost reply may have carried the answer to any request that was sent. */
-  private failed(requests: readonly Sent[], error: unknown): void {
+  private failed(requests: readonly Sent[], error: unknown): Promise<unknown> | undefined {
+    if (error instanceof RaftKVError && error.code === "OVERLOADED") {
+      for (const [id] of requests) this.settle(id, BUSY);
+      return pause(BUSY_DELAY_MS, undefined);
+    }
     const isUndelivered = error instanceof RaftKVError && error.code === "NO_LEADER";
     for (const { group } of this.outstanding.values()) this.onUnresponsive(this.node, group);
     if (isUndelivered) for (const [id] of requests) this.settle(id, ELSEWHERE);
     for (const [id] of this.unsent.splice(0)) this.settle(id, ELSEWHERE);
+    this.unsentBytes = 0;
+    for (const [, { resolve }] of this.held.splice(0)) resolve(ELSEWHERE);
     for (const id of this.outstanding.keys()) this.settle(id, UNKNOWN);
+    return undefined;
   }
 
   private settle(id: number, reply: TransactionReply): void {
-    this.outstanding.get(id)?.resolve(reply);
+    const outstanding = this.outstanding.get(id);
+    if (outstanding === undefined) return;
     this.outstanding.delete(id);
+    this.outstandingBytes -= outstanding.bytes;
+    outstanding.resolve(reply);
   }
 }
 
@@ -177,6 +246,8 @@ class Mailbox {
   private readonly onIdle: () => void;
   private ready: Answered[] = [];
   private serving = 0;
+  /** The ids whose replies have not been sent. */
+  private readonly unanswered = new Set<unknown>();
   /** Oldest first. */
   private readonly openCalls: { answer(answers: Answered[]): void; timer: NodeJS.Timeout }[] = [];
   private discardTimer: NodeJS.Timeout | undefined;
@@ -190,16 +261,23 @@ class Mailbox {
   }
 
   get isFull(): boolean {
-    return this.serving + this.ready.length >= REQUESTS_PER_CALLER_MAX;
+    return Math.max(this.serving, this.unanswered.size) >= REQUESTS_PER_CALLER_MAX;
   }
 
   expect(id: number, reply: Promise<TransactionReply>): void {
     this.serving++;
+    this.unanswered.add(id);
     void reply.then((it) => {
       this.serving--;
       this.ready.push([id, it]);
       this.batcher.add();
     });
+  }
+
+  /** Answers inquiries about the requests that are still here. */
+  confirm(ids: readonly unknown[]): void {
+    for (const id of new Set(ids))
+      if (this.unanswered.has(id)) this.ready.push([id as number, null]);
   }
 
   open(): Promise<Answered[]> {
@@ -231,9 +309,11 @@ class Mailbox {
     clearTimeout(call.timer);
     let bytes = 0;
     const last = this.ready.findIndex(([, reply]) => {
-      bytes += ("bytes" in reply && reply.bytes) || 0;
+      bytes += (reply?.type === "done" && reply.bytes) || 0;
       return bytes > TRANSACTION_BYTES_MAX;
     });
-    call.answer(this.ready.splice(0, last < 0 ? this.ready.length : last + 1));
+    const answers = this.ready.splice(0, last < 0 ? this.ready.length : last + 1);
+    for (const [id, reply] of answers) if (reply !== null) this.unanswered.delete(id);
+    call.answer(answers);
   }
 }

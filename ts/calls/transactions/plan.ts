@@ -169,8 +169,7 @@ export class Plan {
   /** `added` counts bytes that are not in the plan yet. @throws `TRANSACTION_TOO_LARGE` */
   checkSize(added = 0): void {
     const bytes = bytesOf(this.keys) + added;
-    if (bytes > TRANSACTION_BYTES_MAX)
-      throw tooLarge(`takes ${bytes} bytes, and the limit is ${TRANSACTION_BYTES_MAX}`);
+    if (bytes > TRANSACTION_BYTES_MAX) throw tooManyBytes();
   }
 }
 
@@ -205,6 +204,11 @@ export function refusalError(answer: PackedAnswer, { keyspace }: PlannedKey): Ra
   const refusal = unpackAnswer(answer) as Refusal;
   const toError = refusal.code === "QUERY_FAILED" ? queryError : commandError;
   return toError(refusal, { keyspace: keyspace.name });
+}
+
+/** The error of a transaction whose keys and arguments exceed the limit. */
+export function tooManyBytes(): RaftKVError {
+  return tooLarge(`takes more than ${TRANSACTION_BYTES_MAX} bytes, which is the limit`);
 }
 
 function tooLarge(problem: string): RaftKVError {

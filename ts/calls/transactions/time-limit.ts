@@ -55,6 +55,11 @@ export class TimeLimit {
     return this.leftMs < Math.min(ENDING_MS, (this.until - this.since) / 4);
   }
 
+  /** Whether the latest obstacle was a shard that could not be reached. */
+  get isStalled(): boolean {
+    return this.lastFailure === "unavailable" || this.lastFailure === "moved";
+  }
+
   private get leftMs(): number {
     return this.until - this.clock.now();
   }

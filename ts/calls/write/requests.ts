@@ -1,11 +1,11 @@
 /** Stores this node's unsettled commands: their resolvers and their encoded records. */
+import { argumentTooLarge } from "../../base/codec/argument.ts";
 import { writeCommandId } from "../../base/codec/command-id.ts";
 import { largeMapsEncoded } from "../../base/codec/encoder.ts";
 import { type KeyIdentity, keyIdentity, readKey, writeKey } from "../../base/codec/key.ts";
 import { Reader } from "../../base/codec/reader.ts";
-import { writeValue } from "../../base/codec/value.ts";
+import { writeValueWithin } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
-import { RaftKVError } from "../../base/errors.ts";
 import { ARGUMENT_BYTES_MAX } from "../../base/limits.ts";
 import {
   FLAG_HOST,
@@ -258,9 +258,9 @@ export class CommandBuffer {
       const argumentStart = writer.length;
       if (id !== undefined) writeCommandId(writer, id);
       const largeMaps = largeMapsEncoded();
-      writeValue(writer, argument);
+      const bytesMax = ARGUMENT_BYTES_MAX - (writer.length - argumentStart);
+      if (!writeValueWithin(writer, argument, bytesMax)) throw argumentTooLarge();
       const keyBytes = argumentStart - start - RECORD.headerBytes;
-      if (writer.length - argumentStart > ARGUMENT_BYTES_MAX) throw tooLarge(writer, argumentStart);
       // Only the host records idempotency keys and divides large Maps into chunks.
       const mayBePut = put !== undefined && id === undefined && largeMapsEncoded() === largeMaps;
       const isPut = mayBePut && writePut(writer, argumentStart, argument as object, put);
@@ -472,13 +472,4 @@ export function recordKey(bytes: Uint8Array, start = 0): Uint8Array {
 export function setRecordHash(record: Uint8Array, hash: number, fingerprint: number): void {
   writeUInt32LE.call(record, hash, RECORD.hash * 4);
   writeUInt32LE.call(record, fingerprint, RECORD.fingerprint * 4);
-}
-
-function tooLarge(writer: Writer, argumentStart: number): RaftKVError {
-  const bytes = writer.length - argumentStart;
-  return new RaftKVError(
-    "INVALID_ARGUMENT",
-    `the argument takes ${bytes} bytes and at most ${ARGUMENT_BYTES_MAX} are allowed; split it`,
-    { outcome: "not applied" },
-  );
 }

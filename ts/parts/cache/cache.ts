@@ -1,5 +1,7 @@
 /** A shared cache with TTLs, tags and stampede protection. */
+
 import { randomUUID } from "node:crypto";
+import { copyArgument } from "../../base/codec/argument.ts";
 import {
   checkArguments,
   checkDuration,
@@ -115,7 +117,7 @@ export class Cache {
     const { lifetime, tags } = this.resolveOptions(options);
     const size = this.evictor?.sizeOf(key, value);
     const isSentNow = tags.length === 0 && this.unsent.last(key) === undefined;
-    const own = isSentNow ? value : copyValue(value);
+    const own = isSentNow ? value : copyArgument(value);
     const set = (versions: Entry["tags"]) =>
       ({ type: "set", entry: entryOf(randomUUID(), own, versions), lifetime, size }) as const;
     try {

@@ -1,5 +1,7 @@
 /** Approximate LRU eviction for a cache with `maxEntries` or `maxBytes`. */
+
 import { serialize } from "node:v8";
+import { encodeArgument } from "../../base/codec/argument.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { walk } from "../walk.ts";
 import { takeLease, waitForLeaseEnd } from "./leases.ts";
@@ -217,6 +219,8 @@ async function* first<Item>(items: AsyncIterable<Item>, count: number): AsyncGen
 }
 
 function bytesOf(value: unknown): number {
+  // Unlike `serialize`, this stops at the limit.
+  encodeArgument(value);
   try {
     return serialize(value).length;
   } catch (cause) {

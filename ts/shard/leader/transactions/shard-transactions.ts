@@ -60,6 +60,9 @@ const STUCK_MS = 2_500;
 const HANDOFF_PAUSE_MS = 2_000;
 /** Bytes of requests in flight, intents and commit records above which a shard takes no more. */
 const UNFINISHED_BYTES_MAX: number = 8 * 1024 * 1024;
+/** Bytes of the requests that wait for that. Further ones are sent back. */
+const THROTTLED_BYTES_MAX: number = 64 * 1024 * 1024;
+const KEY_PLAN_BYTES = 512;
 /** As in the eviction fence. Recovery makes the home shard trust a prepare's stamp. */
 const STAMP_LEAD_SECONDS_MAX = 60;
 
@@ -131,6 +134,9 @@ export class ShardTransactions {
   private steps = 0;
   /** The size of the evaluated requests in flight. */
   private proposedBytes = 0;
+  /** The requests that wait for unfinished transactions, oldest first, with their sizes. */
+  private readonly throttled = new Map<PendingRequest, number>();
+  private throttledBytes = 0;
   /** Work for the end of the tick, when no command or batch is half done. */
   private work: (() => void)[] = [];
   private readonly batcher = new Batcher(() => this.runWork());
@@ -222,7 +228,8 @@ export class ShardTransactions {
     for (const { isProposed, reply } of this.pending) reply(isProposed ? UNKNOWN : ELSEWHERE);
     this.pending.clear();
     this.work = [];
-    this.steps = this.proposedBytes = 0;
+    this.steps = this.proposedBytes = this.throttledBytes = 0;
+    this.throttled.clear();
     this.locks.clear();
     this.reservations.clear();
     this.reserving.clear();
@@ -340,7 +347,7 @@ export class ShardTransactions {
   }
 
   private claim(pending: PendingRequest): void {
-    if (!this.pending.has(pending) || pending.isProposed) return;
+    if (!this.pending.has(pending) || pending.isProposed || this.throttle(pending)) return;
     const { reservation, caller } = pending;
     const request = pending.request as KeyedRequest;
     const keys = this.admit(request);
@@ -405,6 +412,43 @@ export class ShardTransactions {
     return this.proposedBytes + storedBytes > UNFINISHED_BYTES_MAX;
   }
 
+  /**
+   * Lets a request wait for unfinished transactions, since its caller would only send it again.
+   * Returns whether it waits.
+   */
+  private throttle(pending: PendingRequest): boolean {
+    const request = pending.request as KeyedRequest;
+    if (!this.isOverloadedFor(request)) return false;
+    if (this.throttled.has(pending)) return true;
+    if (this.throttledBytes > THROTTLED_BYTES_MAX) return false;
+    const bytes = sizeOf(request);
+    this.throttled.set(pending, bytes);
+    this.throttledBytes += bytes;
+    return true;
+  }
+
+  private unthrottle(pending: PendingRequest): void {
+    this.throttledBytes -= this.throttled.get(pending) ?? 0;
+    this.throttled.delete(pending);
+  }
+
+  /** Steps in flight always finish. Intents may be stuck, or may be waiting for this very request. */
+  private resumeThrottled(now = performance.now()): void {
+    for (const pending of this.throttled.keys()) {
+      if (this.proposedBytes > UNFINISHED_BYTES_MAX) return;
+      if (this.isOverloadedFor(pending.request as KeyedRequest)) {
+        const isStuck = this.intents.bytes + this.records.bytes > UNFINISHED_BYTES_MAX / 2;
+        if (isStuck && now - pending.since > LOCK_WAIT_MS)
+          this.refuse(pending, retryFor("overloaded"));
+        continue;
+      }
+      this.unthrottle(pending);
+      pending.since = now;
+      if (pending.hold === null) this.enqueue(pending);
+      else this.evaluate(pending);
+    }
+  }
+
   /** Returns `null` if the shard does not own the key. */
   private cachedKey(key: Key): CachedKey | null {
     const { shard, keys, hashOf } = this.context;
@@ -424,7 +468,7 @@ export class ShardTransactions {
       this.refuse(pending, tooHeavy(queues.heldBytesMax));
       return;
     }
-    if (!hold.isComplete) return;
+    if (!hold.isComplete || this.throttle(pending)) return;
     const request = pending.request as KeyedRequest;
     const isOwned = hold.keys.every(({ hash }) => shard.owns(hash));
     if (!isOwned || this.isOverloadedFor(request)) {
@@ -469,6 +513,7 @@ export class ShardTransactions {
 
   /** A decision's refusal is logged, because another copy of the request may be in flight. */
   private refuse(pending: PendingRequest, failure: TransactionReply): void {
+    this.unthrottle(pending);
     this.releaseKeys(pending);
     if (pending.request.type === "decide") this.decide(pending, pending.request, null, failure);
     else this.finish(pending, failure);
@@ -484,6 +529,8 @@ export class ShardTransactions {
     this.pending.delete(pending);
     if (pending.request.type === "reserve") this.reserving.delete(pending.reservation as string);
     this.proposedBytes -= pending.bytes;
+    if (this.throttled.size > 0 && (pending.bytes > 0 || pending.request.type === "resolve"))
+      this.later(() => this.resumeThrottled());
     this.releaseKeys(pending);
     pending.reply(reply);
   }
@@ -682,6 +729,7 @@ export class ShardTransactions {
     this.later(() => {
       this.forgetResolved();
       this.reservations.expire(now);
+      this.resumeThrottled(now);
       this.endLongWaits(now);
     });
   }
@@ -697,6 +745,7 @@ export class ShardTransactions {
     for (const pending of this.pending) {
       const { request, hold, since } = pending;
       if (pending.isProposed || !("keys" in request) || hold?.isComplete) continue;
+      if (this.throttled.has(pending)) continue;
       const isReserve = request.type === "reserve";
       const isFutile = isReserve && hold?.keys.some((key) => stuck.has(key));
       if (isFutile || now - since > LOCK_WAIT_MS) this.refuse(pending, retryFor("locked"));
@@ -710,6 +759,16 @@ export class ShardTransactions {
 
 function attemptOf({ node, incarnation }: SessionId, request: number): AttemptId {
   return [node, incarnation, request];
+}
+
+/** The approximate memory that a request takes while it waits. */
+function sizeOf({ keys }: KeyedRequest): number {
+  let bytes = 0;
+  for (const [, operations, draft] of keys) {
+    bytes += KEY_PLAN_BYTES + (draft?.length ?? 0);
+    for (const [, { length }] of operations) bytes += length;
+  }
+  return bytes;
 }
 
 function tooHeavy(bytesMax: number): TransactionReply {

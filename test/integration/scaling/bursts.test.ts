@@ -1,0 +1,125 @@
+/** A burst of large calls moves its data once, and oversized input is not read to its end. */
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { connect, openStore, type RaftKVClient, type Store } from "../../../ts/index.ts";
+import { openCache, openChannels, openPresence, openQueue } from "../../../ts/parts/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import { Account } from "../transactions/bank.ts";
+import type { Kv } from "./harness.ts";
+import { bytesMoved, observeEngines } from "./work.ts";
+
+const PATIENT = { timeout: 120_000 };
+
+let cluster: TestCluster;
+let client: RaftKVClient;
+
+const times = <T>(count: number, call: (at: number) => T): T[] =>
+  Array.from({ length: count }, (_, at) => call(at));
+
+async function openAll(kv: Kv) {
+  return {
+    keyspace: await kv.openKeyspace("bank", Account),
+    store: await openStore({ kv, name: "store" }),
+    queue: await openQueue("queue", { kv }),
+    channels: await openChannels("channels", { kv }),
+    cache: await openCache("cache", { kv, lifetime: 60_000, maxBytes: 1e9 }),
+    presence: await openPresence("presence", { kv }),
+  };
+}
+
+type Parts = Awaited<ReturnType<typeof openAll>>;
+const parts = {} as Record<"member" | "client", Parts>;
+
+beforeAll(async () => {
+  observeEngines();
+  cluster = await createTestCluster({
+    nodes: 1,
+    options: { durability: "buffered", logger: null },
+  });
+  client = await connect({ seeds: cluster.nodes.map(({ address }) => address), logger: null });
+  parts.member = await openAll(cluster.nodes[0]!.kv);
+  parts.client = await openAll(client.kv);
+});
+
+afterAll(async () => {
+  await client?.close();
+  await cluster?.close();
+});
+
+describe("a client's burst of 30 MB", () => {
+  const CALLS = 50;
+  const PART = new Uint8Array(60_000);
+  const WHOLE = new Uint8Array(10 * PART.length);
+  const entriesOf = (at: number) => times(10, (part) => [["part", at, part], PART] as const);
+  const keysOf = (at: number) => entriesOf(at).map(([key]) => key);
+  const setAll = (store: Store, at: number) =>
+    entriesOf(at).reduce((steps, [key, part]) => steps.set(key, part) as never, store.atomic());
+
+  /** Each call, and how often it has to move its data. The reads use the data of the writes. */
+  const calls: Record<string, [(parts: Parts, at: number) => Promise<unknown>, number]> = {
+    atomic: [({ store }, at) => setAll(store, at).commit(PATIENT), 1],
+    "atomic on one key": [({ store }) => store.atomic().set("hot", WHOLE).commit(PATIENT), 1],
+    // The value goes to the leader, returns as a draft, and is committed.
+    transaction: [({ store }, at) => store.transaction((tx) => tx.set(at, WHOLE), PATIENT), 3],
+    "set as puts": [
+      ({ store }, at) => Promise.all(keysOf(at).map((key) => store.set(key, PART, PATIENT))),
+      1,
+    ],
+    "set as commands": [({ store }, at) => store.set(at, WHOLE, PATIENT), 1],
+    setMany: [({ store }, at) => store.setMany(entriesOf(at), PATIENT), 1],
+    getMany: [({ store }, at) => store.getMany(keysOf(at), PATIENT), 1],
+    get: [({ store }, at) => store.get(at, PATIENT), 1],
+    "atomic that reads": [({ store }, at) => store.atomic().get(at).commit(PATIENT), 1],
+    // Both handles watch the old and the new batch, which the member also reads for the client.
+    publish: [({ channels }) => channels.publish("news", WHOLE), 7],
+  };
+
+  test.each(Object.entries(calls))("%s", async (_name, [call, moves]) => {
+    // A split or a stall of the machine only adds work, so the least of a few measurements counts.
+    let least = Number.POSITIVE_INFINITY;
+    for (let round = 0; round < 3 && least > 1.5 * moves; round++) {
+      const before = bytesMoved();
+      await Promise.all(times(CALLS, (at) => call(parts.client, at)));
+      least = Math.min(least, (bytesMoved() - before) / (CALLS * WHOLE.length));
+    }
+    expect(least).toBeGreaterThan(0.5);
+    expect(least).toBeLessThanOrEqual(1.5 * moves);
+  });
+});
+
+describe.each(["member", "client"] as const)("2 GB of input on a %s", (origin) => {
+  const TEXT = "x".repeat(100_000);
+  let reads = 0;
+  const items = () =>
+    times(20_000, () => ({
+      get text() {
+        reads++;
+        return TEXT;
+      },
+    }));
+  type Items = ReturnType<typeof items>;
+
+  const calls: Record<string, [(parts: Parts, all: Items) => Promise<unknown>, string]> = {
+    set: [({ store }, all) => store.set("key", all), "INVALID_ARGUMENT"],
+    "set behind an atomic operation": [
+      ({ store }, all) => Promise.all([store.atomic().get("key").commit(), store.set("key", all)]),
+      "INVALID_ARGUMENT",
+    ],
+    "set with a part that cannot be stored": [
+      ({ store }, all) => store.set("key", [() => undefined, all]),
+      "DATA_CLONE",
+    ],
+    "cache.set": [({ cache }, all) => cache.set("key", all), "INVALID_ARGUMENT"],
+    publish: [({ channels }, all) => channels.publish("news", all), "INVALID_OPTION"],
+    "presence.join": [
+      ({ presence }, all) => presence.join("room", "ada", { all }),
+      "INVALID_OPTION",
+    ],
+  };
+
+  test.each(Object.entries(calls))("%s", async (_name, [call, code]) => {
+    reads = 0;
+    await expect(call(parts[origin], items())).rejects.toMatchObject({ code });
+    expect(reads).toBeLessThan(2_000);
+    expect(await parts[origin].store.get("key")).toBeUndefined();
+  });
+});
