@@ -17,7 +17,7 @@ const SPLIT_CPU = 0.25;
 /** Ends the splitting of a shard whose few hot keys have nearly the same hash. */
 export const SPLIT_WIDTH_MIN: number = HASH_SPACE / 256;
 /** The automatic policy splits a shard with more bytes. */
-const SHARD_BYTES_MAX: number = 256 * 2 ** 20;
+const SHARD_BYTES_MAX: number = 2 * 2 ** 30;
 /** Its limit for members with little memory. Each shard has a fixed cost in memory too. */
 const SHARD_BYTES_MIN: number = 32 * 2 ** 20;
 

@@ -55,20 +55,21 @@ describe("idempotency keys", () => {
 });
 
 describe("stored bytes", () => {
-  test.each([1, 3])("%i members split above 256 MiB and merge below half of it", async (nodes) => {
-    const demand = { bytes: 255 * MIB };
+  test.each([1, 3])("%i members split above 2 GiB and merge below half of it", async (nodes) => {
+    const demand = { bytes: 2_047 * MIB };
     const cluster = clusterWith(demand, nodes);
+    for (const node of cluster.nodes.values()) node.memory = 65_536 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual([]);
-    demand.bytes = 1_000 * MIB;
+    demand.bytes = 8_000 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual(["split", "split", "split"]);
     expect(cluster.leaders()).toEqual([1, 1, 1, 1]);
     expect(reasons(cluster)).toEqual([]);
     expect(cluster.decisions[0]?.text).toBe(
-      "split k_0: it stored 1000 MiB, above the limit of 256 MiB",
+      "split k_0: it stored 8000 MiB, above the limit of 2048 MiB",
     );
-    demand.bytes = 260 * MIB;
+    demand.bytes = 2_080 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual([]);
-    demand.bytes = 100 * MIB;
+    demand.bytes = 800 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual(["merge", "merge", "merge"]);
     expect(cluster.directory.state.keyspaces.get("k")?.settings.decisions).toEqual(
       cluster.decisions,
@@ -76,23 +77,23 @@ describe("stored bytes", () => {
   });
 
   test("a copy of the policy keeps to its own bounds", async () => {
-    const [cluster, demand] = [new Cluster(), { bytes: 2_000 * MIB }];
+    const [cluster, demand] = [new Cluster(), { bytes: 16_000 * MIB }];
     cluster.open("k", demand, { ...AUTOMATIC_POLICY, minShards: 2, maxShards: 3 });
     await cluster.run(A_WHILE);
     expect(cluster.leaders()).toHaveLength(3);
-    expect(reasons(cluster)[0]).toBe("it stores 1000 MiB, but the keyspace has its maxShards (3)");
+    expect(reasons(cluster)[0]).toBe("it stores 8000 MiB, but the keyspace has its maxShards (3)");
     demand.bytes = 0;
     expect(await cluster.run(A_WHILE)).toEqual(["merge"]);
   });
 
   test("a large value splits its shard only once the other keys would half fill one", async () => {
-    const demand = { bytes: 100 * MIB, largeKey: 300 * MIB };
+    const demand = { bytes: 800 * MIB, largeKey: 2_400 * MIB };
     const cluster = clusterWith(demand);
     expect(await cluster.run(A_WHILE)).toEqual([]);
     expect(reasons(cluster)).toEqual([
-      "it stores 400 MiB, but one key has 300 MiB of that, and a key cannot be divided",
+      "it stores 3200 MiB, but one key has 2400 MiB of that, and a key cannot be divided",
     ]);
-    demand.bytes = 200 * MIB;
+    demand.bytes = 1_600 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual(["split"]);
   });
 
@@ -323,7 +324,7 @@ describe("leaders", () => {
 describe("scope", () => {
   test("explicit policies ignore the measured load, and cause no polls", async () => {
     const cluster = new Cluster();
-    cluster.open("k", { module: 5, bytes: 1_000 * MIB }, POLICY);
+    cluster.open("k", { module: 5, bytes: 8_000 * MIB }, POLICY);
     expect(await cluster.run(A_WHILE)).toEqual([]);
     expect(cluster.leaders()).toHaveLength(1);
     expect(cluster.polls).toBe(0);
