@@ -11,6 +11,9 @@ const FLAGS_OFFSET: usize = 20;
 const FLAG_STAMP: u32 = 1 << 26;
 const FLAG_PUT: u32 = 1 << 27;
 
+/// The host executes the puts of longer keys, so that the module's own limit applies to them.
+const PUT_KEY_BYTES_MAX: usize = 1024;
+
 /// The description of a put, which follows the argument and its padding.
 const TRAILER_BYTES: usize = 16;
 /// The bit of the trailer's first word that makes the put conditional.
@@ -19,11 +22,11 @@ const IF_ABSENT: u32 = 1 << 31;
 /// Stands in place of an answer if the put's result is `true`.
 const ACCEPTED: u8 = 0x7f;
 
-/// A record's put and stamp. Returns `None` for any other command, and for a retry, because the
-/// engine may have refused the first attempt.
+/// A record's put and stamp. Returns `None` for any other command, for a long key, and for a retry,
+/// because the engine may have refused the first attempt.
 pub(crate) fn put_in<'a>(record: &Record<'a>) -> Option<(Put<'a>, u32)> {
     let flags = word(record.bytes, FLAGS_OFFSET) & 0xff00_0000;
-    if flags & !FLAG_STAMP != FLAG_PUT {
+    if flags & !FLAG_STAMP != FLAG_PUT || record.key.len() > PUT_KEY_BYTES_MAX {
         return None;
     }
     let rest = &record.bytes[RECORD_HEADER_BYTES + record.key.len()..];

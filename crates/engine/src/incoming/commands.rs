@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use openraft::errors::ClientWriteError;
 use raft_kv_routing::{HASH_SPACE, KeyspaceHasher};
+use raft_kv_state::ordered_key;
 use raft_kv_transport::is_client;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -20,6 +21,9 @@ use crate::raft::{Applied, Callback, Commands};
 
 /// How long the host may take to return the results of forwarded commands.
 const RESULTS_WAIT: Duration = Duration::from_secs(4);
+
+/// The tag of a short string, to which its length is added (`ts/base/codec/tags.ts`).
+const SHORT_TEXT: u8 = 0x80;
 
 /// Proposes a forwarded entry and returns its encoded outcome.
 pub(crate) async fn handle_commands(
@@ -69,12 +73,26 @@ fn authorize_client(
     let refusal = match group.map(|group| &group.replica.shard) {
         _ if !is_own => "a client may only send its own commands",
         Some(None) => "a client may only send commands to native shards",
+        Some(Some(_)) if !has_valid_keys(entry) => "the key of a client's command is malformed",
         Some(Some(shard)) if !has_valid_hashes(shard.keyspace(), entry) => {
             "the hash of a client's command does not match its key"
         }
         _ => return Ok(()),
     };
     Err(EngineError::InvalidArgument(refusal.into()))
+}
+
+/// A put's key is stored as it arrives, and one that the host cannot decode would fail every scan. A
+/// second encoding of a key would be listed twice, and could not be deleted.
+fn has_valid_keys(entry: &[u8]) -> bool {
+    batches(entry)
+        .flat_map(|batch| Records::new(batch.records, batch.acknowledged).flatten())
+        .all(|record| match record.key {
+            [] => true,
+            // Most keys are short Latin-1 strings, in which every byte is valid.
+            [tag, text @ ..] if *tag >= SHORT_TEXT => usize::from(tag - SHORT_TEXT) == text.len(),
+            key => ordered_key(key).is_some(),
+        })
 }
 
 /// The leader's host decides from a record's hash whether its shard owns the key, and caches the key
