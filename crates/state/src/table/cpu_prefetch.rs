@@ -50,6 +50,7 @@ impl Table {
         }
         cursors.iter().for_each(|cursor| sum ^= cursor.leaf());
         cursors.iter().for_each(|cursor| sum ^= cursor.records());
+        cursors.iter().for_each(|cursor| sum ^= cursor.value());
         black_box(sum);
     }
 }
@@ -70,12 +71,16 @@ impl Branch {
         let records = leaves.flatten();
         records.clone().for_each(|record| sum ^= record.version);
         for record in records.filter(|record| is_wanted(record)) {
-            let bytes = record.value.whole().unwrap_or_default();
-            let edges = bytes.first().zip(bytes.last());
-            sum ^= edges.map_or(0, |(first, last)| u64::from(first ^ last));
+            sum ^= touch_value(record);
         }
         black_box(sum);
     }
+}
+
+fn touch_value(record: &Record) -> u64 {
+    let bytes = record.value.whole().unwrap_or_default();
+    let edges = bytes.first().zip(bytes.last());
+    edges.map_or(0, |(first, last)| u64::from(first ^ last))
 }
 
 impl Cursor<'_> {
@@ -102,16 +107,25 @@ impl Cursor<'_> {
         }
     }
 
-    fn records(&self) -> u64 {
+    /// The records around the key's expected position.
+    fn near(&self) -> &[Record] {
         let Node::Leaf(records) = self.node else {
-            return 0;
+            return &[];
         };
         let expected = self.span.expected_position(records.len(), self.hash);
-        let last = records.len().saturating_sub(1);
-        let near =
-            (0..=2 * NEIGHBOURS).map(|at| (expected + at).saturating_sub(NEIGHBOURS).min(last));
-        near.filter_map(|at| records.get(at)).fold(0, |sum, it| {
+        let end = records.len().min(expected + NEIGHBOURS + 1);
+        &records[expected.saturating_sub(NEIGHBOURS)..end]
+    }
+
+    fn records(&self) -> u64 {
+        self.near().iter().fold(0, |sum, it| {
             sum ^ u64::from(it.hash.hash) ^ it.value.length() as u64
         })
+    }
+
+    /// A write compares the old value and frees it.
+    fn value(&self) -> u64 {
+        let record = self.near().iter().find(|it| it.hash.hash == self.hash);
+        record.map_or(0, touch_value)
     }
 }
