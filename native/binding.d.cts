@@ -273,6 +273,8 @@ export declare class NativeEngine {
   readShard(group: number, from: number, now: number): NativeShardCursor | null
   /** Like the cursor's `next`, but does not block on the disk. */
   nextPage(group: number, cursor: NativeShardCursor, maxBytes: number): Buffer | null | Promise<Buffer | null>
+  /** Lists the large snapshots that this node is writing, sending or loading. Empty once closed. */
+  snapshotProgress(): Array<NativeSnapshotProgress>
   /** Returns the part of the local replica that awaits repair. Null if none, or once closed. */
   damaged(group: number): 'snapshot' | 'state' | null
   /**
@@ -645,6 +647,18 @@ export interface NativeShardStatus {
   idClock: number
   /** Whether any ids are waiting for the ID clock to advance. */
   needsIdClock: boolean
+}
+
+/** Unfinished work on a large snapshot. */
+export interface NativeSnapshotProgress {
+  /** The snapshot's group. */
+  group: number
+  /** What is being done with it. */
+  task: 'write' | 'send' | 'load'
+  /** The node that it is sent to, or 0. */
+  to: number
+  /** The estimated share that is done, from 0 to 1. */
+  done: number
 }
 
 /** Counters since the engine was opened, and current gauges. */

@@ -33,6 +33,8 @@ const LOOKUP_MS_MAX = 20;
 export interface RunResult {
   readonly outcome: keyof typeof RUN_OUTCOME;
   readonly results: Uint8Array;
+  /** The sender's event, if the engine applied the commands as puts. */
+  readonly putAnswers?: Buffer;
 }
 
 const NOTHING = new Uint8Array(0);
@@ -312,6 +314,10 @@ export class NativeShardEngine extends EngineCore {
 
   damaged(): null {
     return null;
+  }
+
+  snapshotProgress(): [] {
+    return [];
   }
 
   async requireFeatureLevel(): Promise<void> {}

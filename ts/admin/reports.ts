@@ -71,6 +71,10 @@ export interface NodeReport {
   readonly traffic: TrafficReport;
   /** Empty unless it leads the directory. 0.4.0 omits this. */
   readonly busyShards?: readonly BusyShardView[];
+  /** If it leads the directory, the copied share of each transfer by workflow ID. 0.4.0 omits this. */
+  readonly copyProgress?: ReadonlyMap<number, number> | undefined;
+  /** 0.4.0 omits this. */
+  readonly snapshots?: ReturnType<NativeEngine["snapshotProgress"]>;
 }
 
 /** Reports by node ID; `undefined` for a node that did not respond. */
@@ -130,6 +134,8 @@ export interface ReportsContext {
 export class NodeReports {
   /** Asks the planner, once this node has opened the directory. */
   busyShards: () => readonly BusyShardView[] = () => [];
+  /** Asks the workflow executor, if it runs here. */
+  copyProgress: () => NodeReport["copyProgress"] = () => undefined;
   private readonly context: ReportsContext;
   private readonly hosts = new Map<number, string>();
 
@@ -280,6 +286,8 @@ export class NodeReports {
       indexedBelow,
       shardBytes,
       busyShards: this.busyShards(),
+      copyProgress: this.copyProgress(),
+      snapshots: engine.snapshotProgress(),
       host: hostname(),
       traffic: { ...this.counters(), clients: this.context.clients.report() },
       isCatchingUp: statistics.groupsCatchingUp > statistics.groupsStranded,

@@ -23,6 +23,7 @@ mod members;
 mod network;
 mod options;
 mod pages;
+mod progress;
 mod promise;
 mod rebuilds;
 mod shard_bytes;

@@ -57,7 +57,7 @@ pub use host::{LEASE_FOREVER, LogLevel, StateMachineHost, lease_ticks};
 pub use lifecycle::{GroupStatus, MemberStatus, Role};
 pub use network::CallResponse;
 pub use node::{Durability, EngineOptions, ExistingGroups, Location, NodeIdentity, Work};
-pub use raft::Damaged;
+pub use raft::{Damaged, SnapshotProgress, SnapshotTask};
 pub use raft_kv_routing::KeyHash;
 pub use raft_kv_state::{Origin, Outcome, OwnedRecords, Record, Snapshot};
 pub use raft_kv_transport::{TlsOptions, is_client};

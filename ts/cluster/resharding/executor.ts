@@ -19,6 +19,9 @@ const STEP_RETRY_MS_MAX = 1_000;
 /** Longest backoff after a failed step while the range is unavailable. */
 const HANDOFF_RETRY_MS_MAX = 50;
 
+/** Time between two log messages about a copy. */
+const PROGRESS_INTERVAL_MS = 5_000;
+
 /** Durations in milliseconds. */
 export interface ExecutorOptions {
   readonly workflowExecutionInterval: number;
@@ -30,6 +33,8 @@ interface Task {
   readonly steps: WorkflowSteps;
   /** When it was begun here. */
   readonly since: number;
+  /** When it began, or its progress was last logged. */
+  loggedAt: number;
   attempts: number;
   /** Whether watchers were given time to read a merged shard's last changes. */
   hadWatchGrace: boolean;
@@ -88,8 +93,27 @@ export class WorkflowExecutor {
     this.tasks.clear();
   }
 
+  /** The share of its range that each transfer has copied, by workflow ID. */
+  progress(): Map<number, number> {
+    return new Map([...this.tasks].map(([id, { steps }]) => [id, steps.copied]));
+  }
+
+  private logProgress(): void {
+    const { ports } = this;
+    for (const [id, task] of this.tasks) {
+      const workflow = ports.directory().workflows.get(id);
+      if (workflow?.step !== "copy" || ports.elapsed() < task.loggedAt + PROGRESS_INTERVAL_MS)
+        continue;
+      task.loggedAt = ports.elapsed();
+      const [sender, receiver] = [workflow.sender.name, workflow.receiver.name];
+      const { keyspace } = workflow;
+      ports.emit({ type: "copying", keyspace, sender, receiver, progress: task.steps.copied });
+    }
+  }
+
   private tick(): void {
     this.wake();
+    this.logProgress();
     const known = [...this.ports.directory().keyspaces.values()].flatMap((k) => k.shards);
     this.pauses.retain(new Set(known.map((shard) => shard.name)));
     const { workflowExecutionInterval } = this.options;
@@ -107,6 +131,7 @@ export class WorkflowExecutor {
     const task: Task = {
       steps,
       since: this.ports.elapsed(),
+      loggedAt: this.ports.elapsed(),
       attempts: 0,
       hadWatchGrace: false,
       cancelTimer: NOTHING_TO_CANCEL,

@@ -80,8 +80,15 @@ export interface WorkflowWarning {
   readonly cause: unknown;
 }
 
+/** The progress of a long copy, for the log. */
+export interface CopyEvent extends Pick<TransferEvent, "keyspace" | "sender" | "receiver"> {
+  readonly type: "copying";
+  /** From 0 to 1. */
+  readonly progress: number;
+}
+
 /** An event emitted by the executor. */
-export type WorkflowEvent = TransferEvent | WorkflowWarning;
+export type WorkflowEvent = TransferEvent | CopyEvent | WorkflowWarning;
 
 /** The dependencies of a single step. */
 export type StepPorts = Pick<

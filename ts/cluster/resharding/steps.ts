@@ -36,6 +36,11 @@ export class WorkflowSteps {
     return this.transfer?.pauseMs ?? null;
   }
 
+  /** The share of the range that this process has copied, from 0 to 1. */
+  get copied(): number {
+    return this.transfer?.copied ?? 0;
+  }
+
   /**
    * Executes the current step. A `FatalStepError` aborts the workflow; other errors are retried.
    */

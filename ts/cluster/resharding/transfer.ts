@@ -82,6 +82,8 @@ export class RangeTransfer {
   private copiedAt = Number.NEGATIVE_INFINITY;
   /** The handoff pause, once this process has opened the receiver. */
   pauseMs: number | null = null;
+  /** The share of the range that the current copy has read, from 0 to 1. */
+  copied = 0;
 
   constructor(ports: TransferPorts, workflow: TransferWorkflow, capacity: TransferCapacity) {
     const { transfer, start, end, sender, receiver } = workflow;
@@ -224,6 +226,8 @@ export class RangeTransfer {
       );
       await installs.send(chunk);
       ({ cursor, trail } = chunk);
+      // Idempotency keys follow the range.
+      this.copied = Math.min(((cursor ?? this.end) - this.start) / (this.end - this.start), 1);
     }
     return trail;
   }

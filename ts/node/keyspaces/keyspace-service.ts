@@ -120,6 +120,7 @@ export class KeyspaceService extends KeyspaceAccess {
       ...(service.planner?.busyShards() ?? []),
       ...crowdedExplicitShards(core, service.ports.directory()),
     ];
+    core.reports.copyProgress = () => service.executor?.progress();
     service.lead(replica.leading);
     service.reporter.start();
     await service.hosted.bindAll();
@@ -374,6 +375,12 @@ export class KeyspaceService extends KeyspaceAccess {
     const { events } = this.core;
     if (event.type === "warning") {
       this.core.warn(`keyspace ${event.keyspace}`, event.cause, event.message);
+      return;
+    }
+    if (event.type === "copying") {
+      const { keyspace, sender: from, receiver: to } = event;
+      const percent = Math.floor(100 * event.progress);
+      this.core.log("info", "copying keys to another shard", { keyspace, from, to, percent });
       return;
     }
     const { type, keyspace, sender, receiver, pauseMs } = event;

@@ -257,6 +257,13 @@ impl Engine {
         }
     }
 
+    /// The large snapshots that are being written, sent or loaded.
+    #[must_use]
+    pub fn snapshot_progress(&self) -> Vec<crate::raft::SnapshotProgress> {
+        let groups = self.0.all().into_iter();
+        (groups.flat_map(|it| it.replica.snapshots.progress.read())).collect()
+    }
+
     /// Shuts down gracefully: rejects new commands, transfers leadership, waits briefly for
     /// in-flight commands, stops all groups and closes the journal. Events can still be drained.
     /// Idempotent.

@@ -23,6 +23,7 @@ pub(crate) use ids::log_id_in;
 pub(crate) use listener::ReplicaListener;
 pub(crate) use replica::{Replica, ReplicaParts};
 pub(crate) use replication::client::RaftClientFactory;
+pub use snapshot::progress::{SnapshotProgress, SnapshotTask};
 pub(crate) use snapshot::receiving::accept_snapshot;
 pub(crate) use snapshot::scheduler::SnapshotScheduler;
 pub use snapshot::scrubbing::Damaged;

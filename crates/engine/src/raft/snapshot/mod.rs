@@ -5,6 +5,7 @@ pub(super) mod builder;
 pub(super) mod eviction;
 pub(super) mod failures;
 pub(super) mod merged;
+pub(super) mod progress;
 pub(super) mod rebuilding;
 pub(super) mod receiving;
 pub(super) mod reclaim;

@@ -44,7 +44,8 @@ impl Replica {
         };
         let bytes = writer.bytes();
         let file = writer.read_back().map_err(io_error);
-        let (mut state, _reservation) = match file.and_then(|file| read_whole(shard, file, bytes)) {
+        let read = file.and_then(|file| read_whole(self, shard, file, bytes));
+        let (mut state, _reservation) = match read {
             Err(error) if journal_error(&error).is_some() => {
                 self.snapshot_failed(&error);
                 return Ok(false);

@@ -13,6 +13,7 @@ use crate::raft::ids::vote_out;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::builder::StoredSnapshot;
 use crate::raft::snapshot::merged::{MergedSnapshot, open};
+use crate::raft::snapshot::progress::{ProgressMeter, SnapshotTask};
 use crate::raft::snapshot::shard_files::is_damage;
 use crate::raft::snapshot::wire::{Header, Outcome, PIECE_HEADER_BYTES, put_piece};
 use crate::raft::types::{TypeConfig, Vote};
@@ -27,6 +28,21 @@ type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, StoredSnaps
 /// offset is less than 32 bytes past the source's, as the piece and message headers would make it.
 const LEAD_BYTES: usize = 128;
 
+/// Reads a snapshot that is being sent, and reports the progress.
+struct Outgoing {
+    snapshot: MergedSnapshot,
+    stored_bytes: u64,
+    meter: ProgressMeter,
+}
+
+impl Outgoing {
+    fn read(&mut self) -> io::Result<Option<Bytes>> {
+        let piece = self.snapshot.read()?;
+        let done = |bytes| bytes / self.stored_bytes as f64;
+        Ok(piece.inspect(|piece| self.meter.add(piece, done)))
+    }
+}
+
 /// Sends the current snapshot and returns the receiver's vote.
 pub(crate) async fn send(
     links: &Links,
@@ -40,9 +56,14 @@ pub(crate) async fn send(
         let stored = open(&log)?;
         Ok((stored.info.clone(), MergedSnapshot::of(&owner, stored)?))
     });
-    let (info, whole) = opened
+    let (info, snapshot) = opened
         .await?
         .inspect_err(|error| handle_read_error(replica, error))?;
+    let whole = Outgoing {
+        snapshot,
+        stored_bytes: info.total_bytes(),
+        meter: (replica.snapshots.progress).start(replica.id, SnapshotTask::Send(to.node)),
+    };
     // Use the opened snapshot's metadata, which may be newer than openraft's.
     let header = Header {
         group: replica.id,
@@ -68,7 +89,7 @@ fn handle_read_error(replica: &Replica, error: &io::Error) {
 
 /// Streams pieces from `offset`, which must be a piece boundary. Reads several at a time, because a
 /// thread switch costs as much as a read.
-fn pieces(reader: MergedSnapshot, offset: u64) -> BoxStream<'static, io::Result<Bytes>> {
+fn pieces(reader: Outgoing, offset: u64) -> BoxStream<'static, io::Result<Bytes>> {
     stream::try_unfold((reader, offset), |(mut reader, before)| async move {
         let read = move || {
             skip(&mut reader, before)?;
@@ -88,7 +109,7 @@ fn pieces(reader: MergedSnapshot, offset: u64) -> BoxStream<'static, io::Result<
 }
 
 /// Skips pieces that total `bytes` on the wire.
-fn skip(reader: &mut MergedSnapshot, mut bytes: u64) -> io::Result<()> {
+fn skip(reader: &mut Outgoing, mut bytes: u64) -> io::Result<()> {
     while bytes > 0
         && let Some(piece) = reader.read()?
     {

@@ -15,6 +15,7 @@ use raft_kv_state::{
 use crate::error::io_error;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::failures::journal_error;
+use crate::raft::snapshot::progress::{ProgressMeter, SnapshotTask};
 use crate::shards::{Memory, NativeShard, Reservation};
 
 /// Gives the state crate random access to a snapshot layer.
@@ -87,6 +88,7 @@ pub(in crate::raft) fn read_state(
         .then(|| shard.memory.try_reserve(info.total_bytes()))
         .flatten();
     let (mut loader, mut is_indexed) = (shard.loader(), false);
+    let loading = Loading::of(replica, info.total_bytes());
     for (at, layer) in layers.iter_mut().enumerate() {
         if at > 0 {
             loader = loader.next_layer().map_err(io::Error::other)?;
@@ -98,7 +100,7 @@ pub(in crate::raft) fn read_state(
             (loader, reservation, is_indexed) = (read, None, true);
             continue;
         }
-        loader = read_layer(shard, loader, layer, reservation.is_none())?;
+        loader = read_layer(shard, loader, layer, reservation.is_none(), &loading)?;
         is_indexed = false;
     }
     if is_indexed || !replica.snapshots.is_large(info.total_bytes()) {
@@ -111,13 +113,28 @@ pub(in crate::raft) fn read_state(
 
 /// Loads a state from a standalone full snapshot file of size `bytes`.
 pub(in crate::raft) fn read_whole(
+    replica: &Replica,
     shard: &NativeShard,
     mut file: SnapshotFileReader,
     bytes: u64,
 ) -> io::Result<(Shard, Option<Reservation>)> {
     let reservation = shard.memory.try_reserve(bytes);
-    let loader = read_layer(shard, shard.loader(), &mut file, reservation.is_none())?;
+    let (loader, loading) = (shard.loader(), Loading::of(replica, bytes));
+    let loader = read_layer(shard, loader, &mut file, reservation.is_none(), &loading)?;
     Ok((loader.finish().map_err(io::Error::other)?, reservation))
+}
+
+/// The progress of reading a snapshot of `bytes`.
+struct Loading {
+    meter: ProgressMeter,
+    bytes: u64,
+}
+
+impl Loading {
+    fn of(replica: &Replica, bytes: u64) -> Self {
+        let meter = (replica.snapshots.progress).start(replica.id, SnapshotTask::Load);
+        Self { meter, bytes }
+    }
 }
 
 fn read_layer(
@@ -125,12 +142,14 @@ fn read_layer(
     mut loader: SnapshotLoader,
     layer: &mut SnapshotFileReader,
     has_evicted_keys: bool,
+    Loading { meter, bytes }: &Loading,
 ) -> io::Result<SnapshotLoader> {
     if has_evicted_keys {
         loader = backed_by_file(shard, loader, layer);
     }
     while let Some(piece) = layer.next().map_err(io_error)? {
         loader.read(&piece).map_err(io::Error::other)?;
+        meter.add(&piece, |read| read / *bytes as f64);
     }
     Ok(loader)
 }

@@ -9,6 +9,7 @@ use raft_kv_state::IndexBuilder;
 
 use crate::limits::SNAPSHOT_LOG_DIVISOR;
 use crate::raft::snapshot::backoff::SnapshotBackoff;
+use crate::raft::snapshot::progress::ProgressList;
 use crate::raft::snapshot::scheduler::LogTail;
 use crate::raft::snapshot::upload::SnapshotUpload;
 use crate::raft::storage::codec::decode_snapshot_meta;
@@ -59,6 +60,7 @@ pub(crate) struct PartialSnapshot {
 pub(crate) struct SnapshotTracker {
     pub(crate) upload: SnapshotUpload,
     pub(crate) backoff: SnapshotBackoff,
+    pub(crate) progress: ProgressList,
     pub(crate) receiving: tokio::sync::Mutex<Option<PartialSnapshot>>,
     /// The partially received leader state during a rebuild.
     pub(in crate::raft) copy: parking_lot::Mutex<Option<SnapshotFileWriter>>,
@@ -78,6 +80,7 @@ impl SnapshotTracker {
         Self {
             upload: SnapshotUpload::default(),
             backoff: SnapshotBackoff::default(),
+            progress: ProgressList::default(),
             receiving: tokio::sync::Mutex::default(),
             copy: parking_lot::Mutex::default(),
             finishing: tokio::sync::Mutex::default(),
