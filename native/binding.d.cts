@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (090875a0230454c3) by `npm run build`. Private.
+// Generated from crates/addon/src (c8a99d63ccd707c8) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

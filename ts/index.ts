@@ -15,5 +15,6 @@ export type {
   StoreTupleListOptions,
   StoreWriteOptions,
 } from "./parts/store/store.ts";
+export type { StoreIndex, StoreIndexListOptions } from "./parts/store/store-index.ts";
 export type { StoreDeferredWrites, StoreTransaction } from "./parts/store/transaction.ts";
 export type { StoreWatch } from "./parts/store/watch.ts";

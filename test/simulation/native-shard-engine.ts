@@ -281,14 +281,15 @@ export class NativeShardEngine extends EngineCore {
   }
 
   listShard(...args: Parameters<NativeEngine["listShard"]>): Page {
-    const [group, start, end, lower, upper, reverse, limit, now, waits] = args;
-    const list = () => this.shard(group)?.list(start, end, lower, upper, reverse, limit, now);
+    const [group, start, end, lower, upper, reverse, limit, now, waits, index] = args;
+    const list = () =>
+      this.shard(group)?.list(start, end, lower, upper, reverse, limit, now, index);
     return this.page(waits, list);
   }
 
   selectKeys(...args: Parameters<NativeEngine["selectKeys"]>): Page {
-    const [group, start, end, lower, upper, limit, countAt, waits] = args;
-    const select = () => this.shard(group)?.select(start, end, lower, upper, limit, countAt);
+    const [group, start, end, lower, upper, limit, countAt, waits, index] = args;
+    const select = () => this.shard(group)?.select(start, end, lower, upper, limit, countAt, index);
     return this.page(waits, select);
   }
 

@@ -3,6 +3,7 @@
 import type { Key } from "../base/codec/key.ts";
 import type { PreviewOptions } from "../base/codec/preview.ts";
 import type { RaftKVError } from "../base/errors.ts";
+import type { IndexDefinition } from "../base/indexes/definition.ts";
 import type { Spool } from "../calls/rpc/spool.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../cluster/directory/commands.ts";
 import type { BuiltInId, DirectoryState } from "../cluster/directory/state.ts";
@@ -105,6 +106,8 @@ export interface AdminPorts {
   isBound(keyspace: string): boolean;
   /** Registers a keyspace if necessary, and waits until it is serving. @throws `NO_LEADER` */
   register(keyspace: KeyspaceDescription): Promise<void>;
+  /** Adds the indexes that a keyspace lacks, without waiting for their builds. */
+  addIndexes(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void>;
   /** Whether this release has a built-in module, in that version or a later one. */
   canHost(builtIn: BuiltInId): boolean;
   /** Runs a command on every key of a keyspace. */

@@ -1,9 +1,11 @@
 /** The settings and errors that commands and queries share. */
+
 import { type BudgetName, RaftKVError, withoutStack } from "../base/errors.ts";
 import { overloaded, TurnBudget } from "../base/flow/budget.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
 import { Refusal } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
+import { indexOfInvalidTerm } from "../shard/module/term-checks.ts";
 import { isClearDenied, isIdsFull, isWithdrawn } from "../shard/protocol/refusals.ts";
 
 /** Errors of unserved calls that capture a stack trace, per second. */
@@ -201,6 +203,9 @@ export function commandError(refusal: Refusal, target: CallTarget, id?: string):
       "Retry a command with its original argument, and use a new id for a different command";
     return new RaftKVError("INVALID_ID", `${refusal.message}. ${advice}`, details);
   }
+  const index = indexOfInvalidTerm(refusal);
+  if (index !== undefined)
+    return new RaftKVError("INVALID_TERM", refusal.message, { ...details, index });
   if (refusal.code === "COMMAND_FAILED") return thrownError("COMMAND_FAILED", refusal, target);
   return new RaftKVError("INTERNAL", refusal.message, { ...details, cause: refusal });
 }

@@ -18,6 +18,12 @@ export {
   RaftKVError,
   type WriteOutcome,
 } from "../base/errors.ts";
+export type {
+  IndexDeclaration,
+  IndexDeclarations,
+  IndexDefinition,
+} from "../base/indexes/definition.ts";
+export type { Term } from "../base/indexes/terms.ts";
 export {
   SplitMergePolicy,
   type SplitMergePolicyFields,
@@ -76,6 +82,7 @@ export {
   type ResultOf,
   type RetOf,
 } from "../config/options/define-value.ts";
+export type { IndexListOptions, IndexRangeOptions } from "../config/options/index-options.ts";
 export type { HookOrOptions, KeyspaceOptions } from "../config/options/keyspace-options.ts";
 export type {
   ClearOptions,
@@ -103,6 +110,7 @@ export type {
 } from "../shard/module/module.ts";
 export { connect, type RaftKVClient } from "./api/client.ts";
 export type { Keyspace } from "./api/keyspace.ts";
+export type { KeyspaceIndex } from "./api/keyspace-index.ts";
 export type { RaftKVNode } from "./api/node.ts";
 export type {
   RaftFleetFunctions,
@@ -120,6 +128,7 @@ export type {
   WithResult,
 } from "./api/transactions.ts";
 export type { DelayCloseOptions } from "./close-delays.ts";
+export type { IndexStatus } from "./keyspaces/declared-indexes.ts";
 export type { MetricsOptions } from "./node-metrics.ts";
 export type { Readiness } from "./readiness.ts";
 export type { CallTrace } from "./traces.ts";

@@ -46,20 +46,20 @@ export function nextTurn(): Promise<void> {
  * @param module - The part's module.
  * @param options - The node to use and the sharding policy.
  * @param known - The names of additional options that the part accepts. If they include
- *   `localReads` or `ordered`, that option is passed to `openKeyspace`.
+ *   `localReads`, `ordered` or `indexes`, that option is passed to `openKeyspace`.
  * @returns The keyspace.
  * @throws `INVALID_OPTION` if an option is invalid, and the errors of `openKeyspace`.
  */
 export async function openPart<Value, K, Command, Ret, Query, QueryRet>(
   name: string,
   module: ValuePerKey<Value, K, Command, Ret, Query, QueryRet>,
-  options: LocalReadsOptions & Pick<RaftOptions, "ordered">,
+  options: LocalReadsOptions & Pick<RaftOptions, "ordered" | "indexes">,
   known: readonly string[] = [],
 ): Promise<Keyspace<K, Command, Ret, Query, QueryRet>> {
   checkOptions(options, ["kv", "policy", ...known]);
-  const { policy, localReads, ordered } = options;
+  const { policy, localReads, ordered, indexes } = options;
   return withKv(options, (kv) =>
-    kv.openKeyspace(name, module, null, policy, { localReads, ordered }),
+    kv.openKeyspace(name, module, null, policy, { localReads, ordered, indexes }),
   );
 }
 

@@ -9,11 +9,14 @@ import type { BackupKeyspace } from "./types.ts";
 
 /** The settings needed to recreate a keyspace. */
 export type KeyspaceDescription = GroupOverrides &
-  Pick<BackupKeyspace, "name" | "policy" | "replicas" | "builtIn" | "isHosted" | "ordered">;
+  Pick<
+    BackupKeyspace,
+    "name" | "policy" | "replicas" | "builtIn" | "isHosted" | "ordered" | "indexes"
+  >;
 
 /** Copies only the fields of a `KeyspaceDescription`. */
 export function describeKeyspace(keyspace: KeyspaceDescription): KeyspaceDescription {
-  const { name, policy, replicas, builtIn, isHosted, ordered } = keyspace;
+  const { name, policy, replicas, builtIn, isHosted, ordered, indexes } = keyspace;
   const part = { ...(builtIn && { builtIn }), ...(isHosted && { isHosted }) };
   return {
     name,
@@ -22,6 +25,7 @@ export function describeKeyspace(keyspace: KeyspaceDescription): KeyspaceDescrip
     ...pickOverrides(keyspace),
     ...part,
     ...(ordered && { ordered }),
+    ...(indexes && { indexes }),
   };
 }
 

@@ -27,7 +27,8 @@ export async function restoreBackup(
   try {
     const backup = await verifyBackup(directory, { onProgress, signal });
     const wanted = selectKeyspaces(backup.keyspaces, keyspaces, "the backup");
-    const registered = await target.begin(wanted.map(describeKeyspace));
+    const described = wanted.map(describeKeyspace);
+    const registered = await target.begin(described.map((it) => ({ ...it, indexes: undefined })));
     const into = ({ name }: BackupKeyspace) =>
       registered.find((it) => it.name === name) as TargetKeyspace;
     const run = async (step: "check" | "place", list: readonly BackupKeyspace[]) => {
@@ -68,6 +69,8 @@ export async function restoreBackup(
     await run("check", mayConflict);
     signal?.throwIfAborted();
     isBegun = true;
+    // Only now, so that a restore that conflicts adds no index to an existing keyspace.
+    if (described.some(({ indexes }) => indexes !== undefined)) await target.begin(described);
     await target.hold(registered, "restore");
     const view = await run("place", wanted);
     for (const keyspace of registered)

@@ -1,5 +1,7 @@
 /** Public options and results of backup and restore. */
+
 import type { GroupOverrides } from "../../base/group-overrides.ts";
+import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 
 /** A hash range, captured at one index of its shard's log. */
 export interface BackupRange {
@@ -36,6 +38,8 @@ export interface BackupKeyspace extends GroupOverrides {
   readonly isHosted?: true;
   /** Set if the keyspace has an ordered index. A restore builds it again. */
   readonly ordered?: true;
+  /** Its declared indexes, if it has any. A restore builds their entries again. */
+  readonly indexes?: IndexDeclarations | undefined;
   readonly keys: number;
   /** Name of the file with its entries, in the directory of the backup. */
   readonly file: string;

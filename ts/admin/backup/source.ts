@@ -2,6 +2,7 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { declarationsOf } from "../../base/indexes/definition.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import { shardName } from "../../cluster/directory/state.ts";
@@ -42,7 +43,13 @@ export class ClusterSource implements BackupSource {
     const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
       const { number, settings, shards: entries } = findKeyspace(ports, name);
       const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
-      return { ...describeKeyspace({ ...settings, name, policy, replicas }), number, shards };
+      const stored = settings.indexes?.indexes ?? [];
+      const indexes = stored.length === 0 ? undefined : declarationsOf(stored);
+      return {
+        ...describeKeyspace({ ...settings, name, policy, replicas, indexes }),
+        number,
+        shards,
+      };
     });
     const { clusterId } = ports.fleet();
     const needsCut = await ports.mayHaveTransactions();

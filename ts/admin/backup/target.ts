@@ -3,6 +3,7 @@
 import { keyIdentity, Reader, Writer, writeKey } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause, within } from "../../base/flow/deadline.ts";
+import { checkIndexes } from "../../base/indexes/definition.ts";
 import {
   BACKUP_OWNER_POLL_MS,
   BACKUP_OWNER_WAIT_MS,
@@ -12,6 +13,7 @@ import {
 import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
+import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { describeKey } from "../../shard/module/describe.ts";
@@ -68,6 +70,10 @@ export class ClusterTarget implements RestoreTarget {
     for (const keyspace of keyspaces) {
       const known = ports.directory().keyspaces.get(keyspace.name);
       if (known === undefined || known.shards.length === 0) await ports.register(keyspace);
+      // The cluster's definition of a name is the one that its application expects.
+      const own = indexesOf(findKeyspace(ports, keyspace.name)).indexes.map(({ name }) => name);
+      const missing = checkIndexes(keyspace.indexes).filter(({ name }) => !own.includes(name));
+      if (missing.length > 0) await ports.addIndexes(keyspace.name, missing);
     }
     return Promise.all(keyspaces.map(({ name }) => this.describe(name)));
   }

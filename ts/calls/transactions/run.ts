@@ -282,7 +282,7 @@ export class CallbackRun {
     for (const key of this.plan.keys.filter(({ operations }) => operations.length > 0)) {
       const copy = Object.assign(key.blank(), { read: key.read });
       await this.dryRun(copy, key.operations).catch((error: unknown) => {
-        if (hasCode(error, "COMMAND_FAILED")) throw error;
+        if (isCommandFailure(error)) throw error;
       });
     }
   }
@@ -449,7 +449,7 @@ export class InteractiveRun extends TransactionRun {
       return await this.commitRun(run, commit);
     } catch (reason) {
       const hasDeferred = keys.some(({ operations }) => operations.length > 0);
-      if (!hasDeferred || !hasCode(reason, "COMMAND_FAILED")) throw reason;
+      if (!hasDeferred || !isCommandFailure(reason)) throw reason;
       // Like an exception, the failure of a deferred command counts only if the reads were current.
       this.triesDeferred = true;
       this.history.stopBatching();
@@ -502,5 +502,9 @@ function resultOf(answer: PackedAnswer): unknown {
 }
 
 function isModuleFailure(error: unknown): error is RaftKVError {
-  return hasCode(error, "COMMAND_FAILED") || hasCode(error, "QUERY_FAILED");
+  return isCommandFailure(error) || hasCode(error, "QUERY_FAILED");
+}
+
+function isCommandFailure(error: unknown): boolean {
+  return hasCode(error, "COMMAND_FAILED") || hasCode(error, "INVALID_TERM");
 }

@@ -33,9 +33,11 @@ export interface ReplicaDivergence {
   readonly leaderChecksum: string;
 }
 
-/** The progress of building the ordered index of an existing keyspace. */
+/** The progress of building an index of an existing keyspace. */
 export interface IndexProgress {
   readonly keyspace: string;
+  /** The name of a declared index. Absent for the ordered index. */
+  readonly index?: string;
   /** The share of the keys that is indexed, from 0 to 1. */
   readonly progress: number;
 }
@@ -44,7 +46,7 @@ export interface IndexProgress {
 export interface RaftKVEvents {
   split: [ShardMove];
   merge: [ShardMove];
-  /** Emitted while opening a keyspace waits for its ordered index, and finally with 1. */
+  /** Emitted while opening a keyspace waits for an index, and finally with 1. */
   indexProgress: [IndexProgress];
   /** A group's leader changed. `node` is `null` while it has none. */
   leaderChange: [{ readonly group: string; readonly node: string | null }];

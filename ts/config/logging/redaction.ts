@@ -8,6 +8,7 @@ import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
 const SENSITIVE_CODES: ReadonlySet<ErrorCode> = new Set([
   ...(["COMMAND_FAILED", "QUERY_FAILED", "NOT_DETERMINISTIC", "DATA_CLONE"] as const),
   ...(["INVALID_KEY", "INVALID_ARGUMENT", "INVALID_MODULE", "RESTORE_CONFLICT"] as const),
+  "INVALID_TERM",
 ]);
 
 /** An error's message, or only its code and location if it may contain application data. */

@@ -17,6 +17,7 @@ import type { CallSettings } from "../../calls/call.ts";
 import { orderedKey } from "../../replica/addon/ordered-key.ts";
 import { EVERY_KEY, type KeyBounds } from "../../shard/protocol/requests.ts";
 import { CALL_OPTION_NAMES, type CallOptions, resolveCallOptions } from "./call-options.ts";
+import { type IndexSelector, selectEntries } from "./index-options.ts";
 
 /** Selects keys by their order. All given conditions apply. */
 export interface KeyRangeOptions extends CallOptions {
@@ -67,17 +68,18 @@ export interface ListPage<K, Value> {
 }
 
 /** Validated `ListOptions`. */
-export interface ListPlan extends KeyBounds {
+export interface ListPlan extends SelectionPlan {
   readonly reverse: boolean;
   readonly limit: number;
   readonly query: unknown;
-  readonly call: CallSettings;
   /** Identifies the listing that a cursor belongs to. */
   readonly scope: string;
 }
 
 /** Validated options of `count` or `clear`. */
 export interface SelectionPlan extends KeyBounds {
+  /** Set if the bounds select the entries of a declared index. */
+  readonly index?: IndexSelector;
   readonly call: CallSettings;
 }
 
@@ -91,35 +93,37 @@ const NAMES = [...SELECTORS, "reverse", "limit", "cursor", "query", ...CALL_OPTI
 const CURSOR_CHECKSUM_BYTES = 6;
 
 /**
- * @internal Validates the options of one page, or of an iteration over several.
+ * @internal Validates the options of one page, or of an iteration over several. With `index`, its
+ * terms are selected instead of keys.
  * @throws `INVALID_OPTION`, `INVALID_KEY`, `INVALID_CURSOR` or `DATA_CLONE`
  */
 export function checkListOptions(
   keyspace: string,
   options: ListOptions & { readonly query?: unknown },
   extent: "page" | "iteration",
+  index?: string,
 ): ListPlan {
   checkOptions(options, NAMES, "list option");
   return validateInput("INVALID_OPTION", "The list options", () => {
     const { prefix, start, end, reverse = false, limit, cursor, query, ...call } = options;
     if (typeof reverse !== "boolean") throw invalidOption("reverse", reverse, "true or false");
-    const within = prefix === undefined ? EVERY_KEY : boundsOfPrefix(prefix);
+    const { within, ...selected } = select({ prefix, start, end }, index);
     const plan = {
-      ...narrowed(within, start, end),
+      ...selected,
       reverse,
       limit: checkLimit(limit, extent),
       query: copyValue(query),
       call: resolveCallOptions(call),
-      scope: JSON.stringify([keyspace, reverse, within.lower]),
+      scope: JSON.stringify([keyspace, reverse, within.lower, ...(index ? [index] : [])]),
     };
     return cursor === undefined ? plan : resumedAt(plan, readCursor(plan, cursor));
   });
 }
 
 /** @internal Validates the options of `count`. @throws `INVALID_OPTION` or `INVALID_KEY` */
-export function checkCountOptions(options: KeyRangeOptions): SelectionPlan {
+export function checkCountOptions(options: KeyRangeOptions, index?: string): SelectionPlan {
   checkOptions(options, COUNT_NAMES);
-  return validateInput("INVALID_OPTION", "The options", () => planSelection(options));
+  return validateInput("INVALID_OPTION", "The options", () => planSelection(options, index));
 }
 
 /**
@@ -151,9 +155,22 @@ export function checkClearArguments(args: ArrayLike<unknown>): SelectionPlan {
   });
 }
 
-function planSelection({ prefix, start, end, ...call }: KeyRangeOptions): SelectionPlan {
+function planSelection(
+  { prefix, start, end, ...call }: KeyRangeOptions,
+  index?: string,
+): SelectionPlan {
+  const { within: _, ...selected } = select({ prefix, start, end }, index);
+  return { ...selected, call: resolveCallOptions(call) };
+}
+
+/** The bounds of the selectors. `within` has those of the prefix alone. */
+function select(
+  { prefix, start, end }: KeyRangeOptions,
+  index: string | undefined,
+): Omit<SelectionPlan, "call"> & { readonly within: KeyBounds } {
+  if (index !== undefined) return selectEntries(index, { prefix, start, end });
   const within = prefix === undefined ? EVERY_KEY : boundsOfPrefix(prefix);
-  return { ...narrowed(within, start, end), call: resolveCallOptions(call) };
+  return { ...narrowed(within, start, end), within };
 }
 
 function narrowed(bounds: KeyBounds, start: Key | undefined, end: Key | undefined): KeyBounds {

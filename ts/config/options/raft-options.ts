@@ -9,11 +9,17 @@ import {
   pickOverrides,
 } from "../../base/group-overrides.ts";
 import {
+  checkIndexes,
+  type IndexDeclarations,
+  type IndexDefinition,
+} from "../../base/indexes/definition.ts";
+import {
   checkNames,
   checkNotTimestamp,
   checkOptions,
   invalidOption,
   isRecord,
+  optionError,
   validateInput,
 } from "../../base/validation.ts";
 import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
@@ -45,6 +51,12 @@ export interface RaftOptions extends GroupOverrides {
    * keyspace and cannot be turned off. Default false.
    */
   readonly ordered?: boolean | undefined;
+  /**
+   * Indexes on fields of the values, in addition to the module's. Opening builds those that the
+   * keyspace lacks, and emits `indexProgress` events meanwhile. They are stored with the keyspace,
+   * and stay until `dropIndex` removes them.
+   */
+  readonly indexes?: IndexDeclarations | undefined;
 }
 
 /** The configuration of a consensus group. */
@@ -96,6 +108,7 @@ export const RAFT_OPTION_NAMES: readonly string[] = [
   "expiry",
   "localReads",
   "ordered",
+  "indexes",
 ];
 
 /** Validates a keyspace's `RaftOptions`. @throws `INVALID_OPTION` */
@@ -112,8 +125,20 @@ export function checkRaftOptions(options: unknown): void {
     }
     if (options.replicas !== undefined) checkReplicas(options.replicas, "INVALID_OPTION");
     checkOverrides(options);
+    checkIndexes(options.indexes);
     if (options.expiry !== undefined) checkExpiry(options.expiry);
   });
+}
+
+/** The indexes that a module and the options declare. @throws `INVALID_OPTION` */
+export function declaredIndexes(module: unknown, options?: RaftOptions): IndexDefinition[] {
+  const own = validateInput("INVALID_MODULE", "The module", () => Object(module).indexes);
+  const [ofModule, ofOptions] = [checkIndexes(own), checkIndexes(options?.indexes)];
+  const repeated = ofOptions.find(({ name }) => ofModule.some((it) => it.name === name));
+  if (repeated === undefined) return [...ofModule, ...ofOptions];
+  throw optionError(
+    `The module and the options both declare the index ${repeated.name}. Remove one.`,
+  );
 }
 
 const SINCE: readonly unknown[] = ["creation", "command", "use"];

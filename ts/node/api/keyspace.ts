@@ -61,6 +61,7 @@ import { continueAfter, keyspaceLookup, limitOf, routesLookup } from "../keyspac
 import type { NodeLifecycle } from "../lifecycle.ts";
 import { type CallTrace, type CallTraces, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts, holdWrites } from "../wiring/feed-ports.ts";
+import { KeyspaceIndex } from "./keyspace-index.ts";
 
 /** The node or client that the API acts on. */
 export type NodeOrClient = NodeLifecycle | ClientConnection;
@@ -392,8 +393,34 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     options: ListOptions & { readonly query: Query },
   ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
   entries(options: ListOptions = {}): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+    return this.iterate(() => checkListOptions(this.name, options, "iteration"));
+  }
+
+  /**
+   * Returns the handle to a declared index, which finds keys by fields of their values.
+   *
+   * @param name - The index's name. If there is no such index, the handle's methods reject.
+   * @returns The handle, with `list`, `entries` and `count`.
+   */
+  index(name: string): KeyspaceIndex<K, Query, QueryRet> {
+    return new KeyspaceIndex(name, {
+      keyspace: this.name,
+      page: (plan) => this.readPage(plan),
+      pages: (plan) => this.iterate(plan),
+      count: (plan) => this.select("count", plan),
+      status: async () => {
+        const service = await this.endpoint.access();
+        await this.findWithShards(DEFAULT_CALL);
+        return service.indexes.status(this.name, name);
+      },
+    });
+  }
+
+  private iterate(
+    plan: () => ListPlan,
+  ): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
     try {
-      return this.pagesFrom(checkListOptions(this.name, options, "iteration"));
+      return this.pagesFrom(plan());
     } catch (error) {
       return failingIteration(error);
     }

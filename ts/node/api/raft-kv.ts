@@ -7,8 +7,13 @@ import { copyValue } from "../../base/codec/value.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
+import {
+  checkIndex,
+  checkIndexName,
+  type IndexDeclaration,
+} from "../../base/indexes/definition.ts";
 import type { SplitMergePolicy, SplitMergePolicyInput } from "../../base/policy.ts";
-import { checkArguments } from "../../base/validation.ts";
+import { checkArguments, validateInput } from "../../base/validation.ts";
 import { DEFAULT_CALL, inTurn, refuse } from "../../calls/call.ts";
 import { scheduleModule } from "../../calls/schedules/module.ts";
 import { checkSchedulesOptions, type SchedulesOptions } from "../../calls/schedules/options.ts";
@@ -41,11 +46,13 @@ import type { ListOptions, ListPage } from "../../config/options/list-options.ts
 import {
   checkGroupOptions,
   checkRaftOptions,
+  declaredIndexes,
   type GroupOptions,
   type RaftOptions,
 } from "../../config/options/raft-options.ts";
 import type { LeaderHook, PlainModule, ValuePerKey } from "../../shard/module/module.ts";
 import { ClientKeyspaces, checkClientBinding } from "../client/client-keyspaces.ts";
+import type { IndexStatus } from "../keyspaces/declared-indexes.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import {
   allKeyspacesLookup,
@@ -232,6 +239,7 @@ export class RaftKVFunctions {
     checkModule(module, hook);
     checkPolicy(policy);
     checkRaftOptions(own);
+    declaredIndexes(module, own);
     await inTurn(async () => {
       const { endpoint } = this;
       if (endpoint.isClient) {
@@ -357,6 +365,50 @@ export class RaftKVFunctions {
     const service = await this.serviceToChange();
     checkKeyspaceName(name);
     await service.setOptions(name, checkGroupOptions(own));
+  }
+
+  /**
+   * Adds an index to a keyspace, as declaring it does, and waits for its build.
+   *
+   * @param keyspace - The keyspace's name.
+   * @param name - The index's name.
+   * @param declaration - Its fields, alone or with options.
+   * @throws `INDEX_CONFLICT` if a different index has the name.
+   * @throws `INVALID_OPTION`, `NO_SUCH_KEYSPACE` or `UPGRADE_REQUIRED`.
+   */
+  async createIndex(keyspace: string, name: string, declaration: IndexDeclaration): Promise<void> {
+    const index = validateInput("INVALID_OPTION", "The index", () => checkIndex(name, declaration));
+    const service = await this.currentAccess();
+    checkKeyspaceName(keyspace);
+    await this.afterLookup(keyspace, () => service.indexes.declare(keyspace, [index]));
+  }
+
+  /**
+   * Removes an index and frees its entries. A process that still declares it adds it again when it
+   * next opens the keyspace.
+   *
+   * @param keyspace - The keyspace's name.
+   * @param name - The index's name.
+   * @throws `NO_SUCH_INDEX` or `NO_SUCH_KEYSPACE`.
+   */
+  async dropIndex(keyspace: string, name: string): Promise<void> {
+    const service = await this.serviceToChange();
+    checkKeyspaceName(keyspace);
+    checkIndexName(name);
+    await service.dropIndex(keyspace, name);
+  }
+
+  /**
+   * Describes a keyspace's declared indexes.
+   *
+   * @param keyspace - The keyspace's name.
+   * @returns Each index's definition, the progress of its build, and the keys that it cannot hold.
+   * @throws `NO_SUCH_KEYSPACE`, or `NO_LEADER` if a shard is unavailable.
+   */
+  async listIndexes(keyspace: string): Promise<IndexStatus[]> {
+    const service = await this.endpoint.access();
+    checkKeyspaceName(keyspace);
+    return service.indexes.list(keyspace);
   }
 
   /**
@@ -617,10 +669,12 @@ export class RaftKVFunctions {
     checkModule(module, hook);
     const fields = checkPolicy(policy);
     checkRaftOptions(raftOptions);
+    const indexes = declaredIndexes(module, raftOptions);
     if (access instanceof ClientKeyspaces) {
       checkClientBinding(name, hook, raftOptions);
       const request = openRequest(mode, name, module as ValuePerKey, fields, raftOptions);
-      return access.open(request, module as ValuePerKey);
+      await access.open(request, module as ValuePerKey);
+      return access.indexes.declare(name, indexes);
     }
     if (this.hasOtherKind(name, module)) await access.syncIfRemoved(name);
     if (mode === "open") {
@@ -633,6 +687,7 @@ export class RaftKVFunctions {
       await this.bind(name, module, hook, raftOptions);
     }
     await access.adoption.opened(name, fields);
+    await access.indexes.declare(name, indexes);
   }
 
   /** Throws while `close` is waiting, which would interrupt a keyspace change halfway. */

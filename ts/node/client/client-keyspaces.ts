@@ -2,6 +2,7 @@
 import type { ShardInformation } from "../../admin/types.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
+import { declarationsOf, type IndexDefinition } from "../../base/indexes/definition.ts";
 import {
   type CallSettings,
   callError,
@@ -15,9 +16,14 @@ import { hasValidVersion } from "../../config/options/checks.ts";
 import type { RaftOptions } from "../../config/options/raft-options.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { Core } from "../core/core.ts";
+import { INDEXES_LEVEL } from "../keyspaces/declared-indexes.ts";
 import { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
-import { OPEN_TIMEOUT_MS, type OpenRequest } from "../keyspaces/open-request.ts";
+import {
+  type AddIndexesRequest,
+  OPEN_TIMEOUT_MS,
+  type OpenRequest,
+} from "../keyspaces/open-request.ts";
 import type { Readiness } from "../readiness.ts";
 import type { RouteClient } from "./route-client.ts";
 import { DESCRIBE_SHARDS_CALL } from "./route-server.ts";
@@ -44,6 +50,13 @@ export class ClientKeyspaces extends KeyspaceAccess {
     await this.catchUp(DEFAULT_CALL, name);
     this.checkCallable(name);
     this.useModule(name, module);
+  }
+
+  async addIndexes(name: string, definitions: readonly IndexDefinition[]): Promise<void> {
+    await this.core.features.require(INDEXES_LEVEL);
+    const indexes = declarationsOf(definitions);
+    const request: AddIndexesRequest = { type: "addIndexes", name, indexes };
+    await this.askMember(request, OPEN_TIMEOUT_MS);
   }
 
   async shards(keyspace: string): Promise<ShardInformation[]> {

@@ -3,6 +3,7 @@ import type { ShardInformation } from "../../admin/types.ts";
 import type { Key } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
+import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import { HASH_END, KEYS_PAGE } from "../../base/limits.ts";
 import { SplitMergePolicy } from "../../base/policy.ts";
 import { describeInput } from "../../base/validation.ts";
@@ -18,6 +19,7 @@ import type { ListPlan, SelectionPlan } from "../../config/options/list-options.
 import { isEveryKey } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { BulkCommands } from "./bulk-commands.ts";
+import { DeclaredIndexes } from "./declared-indexes.ts";
 import { KeyPages } from "./key-pages.ts";
 import { Listing, type MergedPage } from "./listing.ts";
 import type { LocalKeyspaces } from "./local-keyspaces.ts";
@@ -31,6 +33,7 @@ interface PlacedShard {
 
 /** Lists keyspaces, shards and keys, and runs bulk commands, using the local directory state. */
 export abstract class KeyspaceAccess {
+  readonly indexes: DeclaredIndexes;
   protected readonly core: Core;
   protected readonly keyspaces: LocalKeyspaces;
   private readonly bulkCommands: BulkCommands;
@@ -43,12 +46,26 @@ export abstract class KeyspaceAccess {
     this.keyspaces = keyspaces;
     this.bulkCommands = new BulkCommands(core, (name) => this.missing(name));
     this.pages = new KeyPages(core, (keyspace) => this.isGone(keyspace));
-    this.listing = new Listing(core, this.pages, (name) => this.missing(name));
+    this.listing = new Listing(core, this.pages, {
+      missing: (name) => this.missing(name),
+      catchUp: (call) => this.catchUp(call),
+    });
     this.selections = new Selections(core, this.listing, this.bulkCommands);
+    this.indexes = new DeclaredIndexes({
+      core,
+      listing: this.listing,
+      selections: this.selections,
+      entry: (name) => this.requireEntry(name),
+      catchUp: (call) => this.catchUp(call),
+      add: (name, indexes) => this.addIndexes(name, indexes),
+    });
   }
 
   /** Describes a keyspace's shards, in range order. */
   abstract shards(name: string): Promise<ShardInformation[]>;
+
+  /** Adds the indexes that a keyspace lacks, without waiting for their builds. */
+  abstract addIndexes(name: string, indexes: readonly IndexDefinition[]): Promise<void>;
 
   /** Brings the local directory state up to date. */
   protected abstract catchUp(call?: CallSettings): Promise<void>;
@@ -102,16 +119,19 @@ export abstract class KeyspaceAccess {
     }
   }
 
-  /** One page of an ordered keyspace. @throws `NOT_ORDERED` */
+  /** One page of an ordered keyspace or an index. @throws `NOT_ORDERED` or `NO_SUCH_INDEX` */
   async list(name: string, plan: ListPlan): Promise<MergedPage> {
     // Local pages resolve immediately and would starve the event loop.
     await scheduler.yieldIfDue();
-    await this.checkOrdered(name, plan.call);
-    return this.listing.page(this.requireEntry(name), plan);
+    const index = plan.index && (await this.indexes.resolve(name, plan.index, plan.call));
+    if (index === undefined) await this.checkOrdered(name, plan.call);
+    return this.listing.page(this.requireEntry(name), plan, index);
   }
 
   /** Counts or deletes keys on their leaders. @throws `NOT_ORDERED` */
   async select(action: "count" | "clear", name: string, plan: SelectionPlan): Promise<number> {
+    const index = plan.index && (await this.indexes.resolve(name, plan.index, plan.call));
+    if (index !== undefined) return this.selections.count(this.requireEntry(name), plan, index);
     if (!isEveryKey(plan)) await this.checkOrdered(name, plan.call);
     return this.selections[action](this.requireEntry(name), plan);
   }
@@ -129,8 +149,8 @@ export abstract class KeyspaceAccess {
   }
 
   /** Waits until an ordered keyspace can be listed, and emits `indexProgress` events meanwhile. */
-  waitUntilIndexed(name: string): Promise<void> {
-    return this.listing.waitUntilIndexed(this.requireEntry(name));
+  async waitUntilIndexed(name: string): Promise<void> {
+    await this.listing.waitUntilIndexed(this.requireEntry(name));
   }
 
   /** Runs a command on every key of a shard. */

@@ -7,6 +7,7 @@ import { checkElectionTimeout } from "../../admin/versions.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { pickOverrides } from "../../base/group-overrides.ts";
+import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import {
@@ -45,6 +46,7 @@ import { crowdedExplicitShards, plannerPorts } from "../wiring/planner-ports.ts"
 import { NodeReporterPorts } from "../wiring/reporter-ports.ts";
 import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
 import { builtInIdOf } from "./built-in-modules.ts";
+import { findIndex, INDEXES_LEVEL, noSuchIndex } from "./declared-indexes.ts";
 import { HostedKeyspaces } from "./hosted-keyspaces.ts";
 import { KeyspaceAccess } from "./keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
@@ -197,6 +199,26 @@ export class KeyspaceService extends KeyspaceAccess {
   async order(name: string): Promise<void> {
     if (this.requireEntry(name).settings.ordered) return;
     await this.directory({ type: "setKeyspaceOptions", name, options: { ordered: true } });
+  }
+
+  async addIndexes(name: string, indexes: readonly IndexDefinition[]): Promise<void> {
+    const kind = this.requireEntry(name).settings.builtIn?.kind ?? "store";
+    if (kind !== "store") {
+      const message = `keyspace ${name} belongs to the part ${kind}, whose values are internal. Only stores and your own modules can have indexes`;
+      throw new RaftKVError("INVALID_OPTION", message, { keyspace: name });
+    }
+    await this.core.features.require(INDEXES_LEVEL);
+    await this.directory({ type: "addIndexes", name, indexes });
+  }
+
+  /** Removes an index. The shards free its entries in the background. */
+  async dropIndex(name: string, index: string): Promise<void> {
+    await this.catchUp();
+    const keyspace = this.requireEntry(name);
+    const number = findIndex(keyspace, index)?.number;
+    if (number === undefined) throw noSuchIndex(keyspace, index);
+    await this.directory({ type: "dropIndex", name, number });
+    await this.keyspaces.sync.spread();
   }
 
   /** Waits until a new keyspace serves and has its initial shards. */

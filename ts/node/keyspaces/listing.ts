@@ -4,6 +4,7 @@ import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
+import type { StoredIndex } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX, HASH_END, LIST_BYTES_MAX } from "../../base/limits.ts";
 import { type CallSettings, OWN_CALL, queryError, totalTimeoutMs } from "../../calls/call.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
@@ -49,6 +50,13 @@ interface Collected {
   bytes: number;
 }
 
+/** What a listing needs from the local directory. */
+export interface ListingDirectory {
+  /** The error for a keyspace that does not exist. */
+  missing(keyspace: string): RaftKVError;
+  catchUp(call: CallSettings): Promise<void>;
+}
+
 /**
  * Merges the shards' keys into pages. Requests name hash ranges, not shards, and the replies must
  * cover them, so a concurrent split or merge can neither hide nor repeat a key.
@@ -56,16 +64,16 @@ interface Collected {
 export class Listing {
   private readonly core: Core;
   private readonly pages: KeyPages;
-  private readonly missing: (keyspace: string) => RaftKVError;
+  private readonly directory: ListingDirectory;
 
-  constructor(core: Core, pages: KeyPages, missing: (keyspace: string) => RaftKVError) {
+  constructor(core: Core, pages: KeyPages, directory: ListingDirectory) {
     this.core = core;
     this.pages = pages;
-    this.missing = missing;
+    this.directory = directory;
   }
 
-  /** Reads the first `plan.limit` entries. */
-  async page(keyspace: KeyspaceEntry, plan: ListPlan): Promise<MergedPage> {
+  /** Reads the first `plan.limit` entries, in key order or in that of a declared index. */
+  async page(keyspace: KeyspaceEntry, plan: ListPlan, index?: StoredIndex): Promise<MergedPage> {
     const { reverse, limit } = plan;
     const isBefore = (key: string, boundary: string) => key < boundary !== reverse;
     const compare = (a: string, b: string) => (a === b ? 0 : isBefore(a, b) ? -1 : 1);
@@ -84,7 +92,7 @@ export class Listing {
     while (wanted.length > 0 && (final === 0 || collected.bytes < LIST_BYTES_MAX)) {
       const rest = { ...plan, limit: limit - final };
       await Promise.all(
-        wanted.map((it) => this.read(keyspace, rest, it, it === nearest, collected)),
+        wanted.map((it) => this.read(keyspace, index, rest, it, it === nearest, collected)),
       );
       entries.sort(([a], [b]) => compare(a, b));
       const streams = collected.streams.sort((a, b) => compare(a.resume, b.resume));
@@ -110,6 +118,7 @@ export class Listing {
   /** Reads the next keys of a hash range from all shards that now own a part of it. */
   private async read(
     keyspace: KeyspaceEntry,
+    index: StoredIndex | undefined,
     plan: ListPlan,
     { start, end, resume }: Stream,
     needsFirst: boolean,
@@ -123,6 +132,7 @@ export class Listing {
         limit,
         bytes: Math.ceil((LIST_BYTES_MAX * (end - start)) / HASH_END),
         needsFirst,
+        ...(index && { index: index.number }),
       };
       const read = { type: "list", start, end, lower, upper, reverse, query, ...budget } as const;
       let tooLarge: RaftKVError | undefined;
@@ -135,8 +145,9 @@ export class Listing {
       });
       const reply = decodeValue(bytes) as ListReply | IndexedReply;
       if (reply.type === "indexed") {
+        await this.checkExists(keyspace, index, reply, call);
         building ??= { since: performance.now(), deadline: new Deadline(totalTimeoutMs(call)) };
-        if (building.deadline.isOver()) throw stillBuilding(keyspace.name);
+        if (building.deadline.isOver()) throw stillBuilding(keyspace.name, index);
         await pause(pollDelayMs(INDEX_POLL_MS, building.since), call.signal);
         continue;
       }
@@ -164,50 +175,81 @@ export class Listing {
 
   /**
    * Waits while the shards build their indexes, and reports the progress. It only warns if they are
-   * unavailable or stall, since that must not stop an application from starting.
+   * unavailable or stall, since that must not stop an application from starting. Returns whether the
+   * index is complete.
    */
-  async waitUntilIndexed(keyspace: KeyspaceEntry): Promise<void> {
+  async waitUntilIndexed(keyspace: KeyspaceEntry, index?: StoredIndex): Promise<boolean> {
     const since = performance.now();
     const deadline = new Deadline(GROUP_WAIT_MS_MAX);
     let [before, reportedAt] = [0, Number.NEGATIVE_INFINITY];
     for (;;) {
-      const ranges = rangesOf(keyspace).map((range) => this.indexedHashes(keyspace, range));
+      const ranges = rangesOf(keyspace).map((range) =>
+        this.indexedHashes(keyspace, index, range).catch((error: unknown) => {
+          const isUnavailable = error instanceof RaftKVError && error.action !== "fix";
+          if (isUnavailable && this.core.isOpen) return null;
+          throw error;
+        }),
+      );
       const counts = await Promise.all(ranges);
       const progress = counts.reduce<number>((sum, count) => sum + (count ?? 0), 0) / HASH_END;
       const isComplete = progress === 1;
       const isDue = performance.now() - reportedAt >= PROGRESS_INTERVAL_MS;
       if (isComplete ? reportedAt >= since : isDue) {
         reportedAt = performance.now();
-        this.core.events.emit("indexProgress", { keyspace: keyspace.name, progress });
+        this.core.events.emit("indexProgress", {
+          keyspace: keyspace.name,
+          ...(index && { index: index.name }),
+          progress,
+        });
       }
-      if (isComplete) return;
+      if (isComplete) return true;
       if (progress > before) deadline.renew();
       before = progress;
-      if (counts.includes(null) || deadline.isOver())
-        return this.core.emitWarning(stillBuilding(keyspace.name));
+      if (counts.includes(null) || deadline.isOver()) {
+        this.core.emitWarning(stillBuilding(keyspace.name, index));
+        return false;
+      }
       await pause(pollDelayMs(INDEX_POLL_MS, since));
     }
   }
 
-  /** How many hashes of a range are indexed, or `null` if one of its shards is unavailable. */
-  private async indexedHashes(keyspace: KeyspaceEntry, range: HashRange): Promise<number | null> {
+  /** The share of the keys that a declared index has reached, from 0 to 1. */
+  async progress(keyspace: KeyspaceEntry, index: StoredIndex): Promise<number> {
+    const counts = rangesOf(keyspace).map((range) => this.indexedHashes(keyspace, index, range));
+    return (await Promise.all(counts)).reduce((sum, count) => sum + count, 0) / HASH_END;
+  }
+
+  /** How many hashes of a range are indexed. */
+  private async indexedHashes(
+    keyspace: KeyspaceEntry,
+    index: StoredIndex | undefined,
+    range: HashRange,
+  ): Promise<number> {
     let count = 0;
-    try {
-      for (let from = range.start; from < range.end; ) {
-        const bytes = await this.ask(keyspace, from, { type: "indexed", from }, OWN_CALL);
-        const reply = decodeValue(bytes) as IndexedReply;
-        const end = Math.min(reply.end, range.end);
-        // A shard that has indexed its own keys may still be busy with those of a transfer.
-        const last = reply.below === HASH_END ? end : Math.min(reply.below, end - 1);
-        count += Math.max(0, last - from);
-        from = Math.max(from, end);
-      }
-      return count;
-    } catch (error) {
-      const isUnavailable = error instanceof RaftKVError && error.action !== "fix";
-      if (isUnavailable && this.core.isOpen) return null;
-      throw error;
+    for (let from = range.start; from < range.end; ) {
+      const read = { type: "indexed", from, ...(index && { index: index.number }) } as const;
+      const reply = decodeValue(await this.ask(keyspace, from, read, OWN_CALL)) as IndexedReply;
+      await this.checkExists(keyspace, index, reply, OWN_CALL);
+      const end = Math.min(reply.end, range.end);
+      // A shard that has indexed its own keys may still be busy with those of a transfer.
+      const last = reply.below === HASH_END ? end : Math.min(reply.below, end - 1);
+      count += Math.max(0, last - from);
+      from = Math.max(from, end);
     }
+    return count;
+  }
+
+  /** Fails if a shard has dropped the index, after updating the directory that still listed it. */
+  async checkExists(
+    { name: keyspace }: KeyspaceEntry,
+    index: StoredIndex | undefined,
+    { isDropped }: IndexedReply,
+    call: CallSettings,
+  ): Promise<void> {
+    if (index === undefined || !isDropped) return;
+    await this.directory.catchUp(call);
+    const message = `the index ${index.name} of keyspace ${keyspace} has been dropped. Declare it again to rebuild it`;
+    throw new RaftKVError("NO_SUCH_INDEX", message, { keyspace, index: index.name });
   }
 
   /** Sends a read to the shard that owns a hash, and returns the encoded reply. */
@@ -219,7 +261,7 @@ export class Listing {
   ): Promise<Uint8Array> {
     const request = encodeValue(read);
     const reply = await this.pages.readOwner(keyspace, hash, request, call, totalTimeoutMs(call));
-    if (reply === undefined) throw this.missing(keyspace.name);
+    if (reply === undefined) throw this.directory.missing(keyspace.name);
     return reply;
   }
 }
@@ -260,7 +302,12 @@ function entryOf(
 }
 
 /** The error for an index that is not complete in time. */
-export function stillBuilding(keyspace: string): RaftKVError {
-  const message = `the ordered index of keyspace ${keyspace} is not ready on every shard. Retry later; \`npx raft-kv status\` shows the progress`;
-  return new RaftKVError("SHARD_BUSY", message, { keyspace, outcome: "not applied" });
+export function stillBuilding(keyspace: string, index?: StoredIndex): RaftKVError {
+  const subject = index === undefined ? "ordered index" : `index ${index.name}`;
+  const message = `the ${subject} of keyspace ${keyspace} is not ready on every shard. Retry later; \`npx raft-kv status\` shows the progress`;
+  return new RaftKVError("SHARD_BUSY", message, {
+    keyspace,
+    index: index?.name,
+    outcome: "not applied",
+  });
 }

@@ -135,6 +135,7 @@ export class LocalShards {
     for (const shard of this.registry.byName.get(name)?.shards.values() ?? []) {
       shard.loadPerQueryToMissingKey = policy?.loadPerQueryToMissingKey ?? 0;
       if (settings?.ordered) shard.indexBuilder.enable();
+      if (settings?.indexes) shard.setIndexes(settings.indexes);
       if (shard.heldSince === heldSince) continue;
       shard.hold(heldSince);
       const replica = this.core.host.replica(shard.group);

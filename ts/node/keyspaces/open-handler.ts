@@ -1,6 +1,7 @@
 /** The member's side of a client's `openKeyspace` and `registerKeyspace`. */
 
 import { type ErrorCode, isMemberUnavailable, RaftKVError } from "../../base/errors.ts";
+import { checkIndexes, type IndexDefinition, isSameIndex } from "../../base/indexes/definition.ts";
 import { isClientNode } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import { describeInput, isRecord } from "../../base/validation.ts";
@@ -9,12 +10,14 @@ import { scheduleModule } from "../../calls/schedules/module.ts";
 import type { BuiltInId, KeyspaceEntry, KeyspaceLabels } from "../../cluster/directory/state.ts";
 import { hasModule } from "../../cluster/placement/state.ts";
 import { checkKeyspaceName, checkPolicy } from "../../config/options/checks.ts";
-import { checkRaftOptions } from "../../config/options/raft-options.ts";
+import { checkRaftOptions, declaredIndexes } from "../../config/options/raft-options.ts";
 import type { Core } from "../core/core.ts";
 import { awaitedModules } from "../readiness.ts";
 import { builtInIdOf } from "./built-in-modules.ts";
+import { findIndex } from "./declared-indexes.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
 import {
+  type AddIndexesRequest,
   type ModuleIdentity,
   OPEN_TIMEOUT_MS,
   type OpenReply,
@@ -41,13 +44,15 @@ interface Registry {
   label(name: string, labels: KeyspaceLabels): Promise<void>;
   order(name: string): Promise<void>;
   isOrdered(name: string): Promise<boolean>;
+  addIndexes(name: string, indexes: readonly IndexDefinition[]): Promise<void>;
   waitUntilCreated(name: string): Promise<void>;
   waitUntilReady(name: string): Promise<void>;
 }
 
 /** Makes clients retry elsewhere until an `OpenHandler` listens. */
 export function rejectOpensUntilInit(core: Core): void {
-  core.calls.handle("openKeyspace", () => Promise.reject(stillStarting()), { fromClients: true });
+  for (const type of ["openKeyspace", "addIndexes"])
+    core.calls.handle(type, () => Promise.reject(stillStarting()), { fromClients: true });
 }
 
 /**
@@ -79,6 +84,30 @@ export class OpenHandler {
       (message, { node }) => this.open(parseRequest(message), isClientNode(node)),
       { fromClients: true },
     );
+    this.core.calls.handle("addIndexes", (message) => this.addIndexes(message), {
+      fromClients: true,
+    });
+  }
+
+  /** A client can add any index to a store, but to other keyspaces only those of their module. */
+  private async addIndexes(message: RpcMessage): Promise<void> {
+    const { name, indexes } = message as AddIndexesRequest;
+    checkKeyspaceName(name);
+    const wanted = checkIndexes(indexes);
+    await this.registry.syncIfRemoved(name);
+    const entry = this.entry(name);
+    if (entry !== undefined && entry.settings.builtIn === undefined) {
+      const known = declaredIndexes(this.keyspaces.get(name).module);
+      const isAllowed = (index: IndexDefinition) =>
+        findIndex(entry, index.name) !== undefined ||
+        known.some((it) => it.name === index.name && isSameIndex(it, index));
+      const denied = wanted.find((index) => !isAllowed(index));
+      if (denied !== undefined) {
+        const message = `a client cannot add the index ${denied.name} to keyspace ${name}: declare it on the members first`;
+        throw refusal("ACCESS_DENIED", message, name);
+      }
+    }
+    await this.registry.addIndexes(name, wanted);
   }
 
   private async open(request: OpenRequest, mayForward: boolean): Promise<OpenReply> {

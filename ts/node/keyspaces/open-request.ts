@@ -1,6 +1,7 @@
 /** The RPC with which a client opens a keyspace. Field names are wire format. */
 import { randomUUID } from "node:crypto";
 import { pickOverrides } from "../../base/group-overrides.ts";
+import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import { type SplitMergePolicyFields, withoutKind } from "../../base/policy.ts";
 import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
@@ -31,6 +32,13 @@ export type OpenRequest = {
   readonly options: StoredOptions;
   /** Lets a retry recognize the keyspace that an earlier attempt created. */
   readonly token: string;
+};
+
+/** Asks a member to add the indexes that a client declares. Needs feature level 4. */
+export type AddIndexesRequest = {
+  readonly type: "addIndexes";
+  readonly name: string;
+  readonly indexes: IndexDeclarations;
 };
 
 /** Sent once the keyspace's shards serve. */

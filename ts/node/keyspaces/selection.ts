@@ -5,6 +5,7 @@ import type { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
+import type { StoredIndex } from "../../base/indexes/definition.ts";
 import { asError, callError, totalTimeoutMs, withOutcome } from "../../calls/call.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import type { SelectionPlan } from "../../config/options/list-options.ts";
@@ -43,9 +44,9 @@ export class Selections {
   }
 
   /** The number of keys that a listing would return. */
-  count(keyspace: KeyspaceEntry, plan: SelectionPlan): Promise<number> {
+  count(keyspace: KeyspaceEntry, plan: SelectionPlan, index?: StoredIndex): Promise<number> {
     return this.sum(keyspace, plan, (part, isFirst) =>
-      this.read(keyspace, plan, part, isFirst ? FIRST_COUNT_KEYS : Number.MAX_SAFE_INTEGER),
+      this.read(keyspace, plan, part, isFirst ? FIRST_COUNT_KEYS : Number.MAX_SAFE_INTEGER, index),
     );
   }
 
@@ -149,14 +150,24 @@ export class Selections {
     { call }: SelectionPlan,
     { start, end, lower, upper }: Part,
     limit: number,
+    index?: StoredIndex,
   ): Promise<SelectedReply> {
-    const read = { type: "count", start, end, lower, upper, limit } as const;
+    const read = {
+      type: "count",
+      start,
+      end,
+      lower,
+      upper,
+      limit,
+      ...(index && { index: index.number }),
+    } as const;
     const [since, deadline] = [performance.now(), new Deadline(totalTimeoutMs(call))];
     for (;;) {
       const bytes = await this.listing.ask(keyspace, start, read, call);
       const reply = decodeValue(bytes) as SelectedReply | IndexedReply;
       if (reply.type === "selected") return reply;
-      if (deadline.isOver()) throw stillBuilding(keyspace.name);
+      await this.listing.checkExists(keyspace, index, reply, call);
+      if (deadline.isOver()) throw stillBuilding(keyspace.name, index);
       await pause(pollDelayMs(INDEX_POLL_MS, since), call.signal);
     }
   }

@@ -9,6 +9,7 @@ import { type PreviewOptions, previewOf } from "../../base/codec/preview.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { checkOverrides, pickOverrides } from "../../base/group-overrides.ts";
+import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import { type CallSettings, OWN_CALL } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
@@ -52,7 +53,7 @@ const SHARD_COMMAND_CALL: CallSettings = {
 
 /** Returns the `KeyspaceService` that `init` starts. */
 export type FindService = () => Promise<
-  Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace"> & {
+  Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace" | "addIndexes"> & {
     shards: AdminPorts["shards"];
     registerIfMissing(
       name: string,
@@ -239,6 +240,10 @@ export class NodeAdminPorts implements AdminPorts {
       { replicas, ...own, ordered: keyspace.ordered === true },
       this.partToHost(keyspace),
     );
+  }
+
+  async addIndexes(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void> {
+    await (await this.service()).addIndexes(keyspace, indexes);
   }
 
   canHost(builtIn: BuiltInId): boolean {

@@ -47,7 +47,7 @@ export class StoreListing {
   /** @param args - The arguments of `Store.list`. */
   page(args: ArrayLike<unknown>): Promise<ListPage<Key, unknown>> {
     return this.lifecycle.run(() => {
-      const options = optionsOf("list", args);
+      const options = listOptionsOf("list", args);
       return this.withIndex(() => this.keyspace.list(options), options.signal);
     });
   }
@@ -61,7 +61,7 @@ export class StoreListing {
     args: ArrayLike<unknown>,
   ): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
     const { keyspace, lifecycle } = this;
-    const options = optionsOf("entries", args);
+    const options = listOptionsOf("entries", args);
     const start = async () => {
       const entries = keyspace.entries(options);
       return { entries, first: await entries.next() };
@@ -101,7 +101,11 @@ export class StoreListing {
   }
 }
 
-function optionsOf(method: string, args: ArrayLike<unknown>): ListOptions & { query: "get" } {
+/** Converts the arguments of a listing to the options of its keyspace, which validates the rest. */
+export function listOptionsOf(
+  method: string,
+  args: ArrayLike<unknown>,
+): { query: "get"; signal?: AbortSignal | undefined } {
   const remedy = "Pass the selector and the options as one object.";
   checkArguments(args, { usage: `store.${method}(options)`, count: 1, remedy });
   const { 0: options = {} } = args;

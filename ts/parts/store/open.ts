@@ -2,7 +2,13 @@
 
 import { copyOptions } from "../../base/copy-options.ts";
 import { invalidOption, isPlainObject } from "../../base/validation.ts";
-import type { NodeOptions, Policy, RaftKVFunctions, RaftKVNode } from "../../node/core-api.ts";
+import type {
+  IndexDeclarations,
+  NodeOptions,
+  Policy,
+  RaftKVFunctions,
+  RaftKVNode,
+} from "../../node/core-api.ts";
 import { createNode, RaftKV } from "../nodes.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
 import { StoreLifecycle } from "./lifecycle.ts";
@@ -10,7 +16,7 @@ import { StoreListing } from "./listing.ts";
 import { storeModule } from "./module.ts";
 import { Store } from "./store.ts";
 
-const OWN_OPTIONS = ["name", "localReads", "ordered"];
+const OWN_OPTIONS = ["name", "localReads", "ordered", "indexes"];
 
 /** Options of {@link openStore}: either `kv`, or the options of a new node. */
 export interface StoreOptions extends NodeOptions {
@@ -29,6 +35,11 @@ export interface StoreOptions extends NodeOptions {
    * unless the index exists. An index is permanent.
    */
   readonly ordered?: boolean | undefined;
+  /**
+   * Indexes on fields of the values, such as `{ email: ["email"] }`, for `Store.index`. Opening builds
+   * those that the store lacks. They stay until `dropIndex` removes them.
+   */
+  readonly indexes?: IndexDeclarations | undefined;
   /** The new node's failure domain. Replicas are spread across zones. Default: `"default"`. */
   readonly zone?: string | undefined;
   /** `RaftKV`, `node.kv` or `store.kv`, to use an active node. Closing the store leaves that node open. */
@@ -59,8 +70,13 @@ export async function openStore<Value = unknown>(
       'an object such as { dataDir: "./data" }',
     );
   }
-  const { name = "store", policy, localReads, ordered, ...others } = options;
-  const own = { localReads, ordered, ...(policy !== undefined && { policy: copyOptions(policy) }) };
+  const { name = "store", policy, localReads, ordered, indexes, ...others } = options;
+  const own = {
+    localReads,
+    ordered,
+    indexes: copyOptions(indexes),
+    ...(policy !== undefined && { policy: copyOptions(policy) }),
+  };
   // As for other parts, `kv: undefined` selects the default node. It never starts a second one.
   if ("kv" in others) return openOn(name, { ...others, ...own });
   const { zone = "default", ...nodeOptions } = others;
@@ -77,11 +93,12 @@ export async function openStore<Value = unknown>(
 
 async function openOn<Value>(
   name: string,
-  options: LocalReadsOptions & Pick<StoreOptions, "ordered">,
+  options: LocalReadsOptions & Pick<StoreOptions, "ordered" | "indexes">,
   ownNode?: RaftKVNode,
 ): Promise<Store<Value>> {
   const keyspace = await openPart(name, storeModule, options, OWN_OPTIONS);
-  const buildIndex = () => openPart(name, storeModule, { ...options, ordered: true }, OWN_OPTIONS);
+  const ordered = { ...options, ordered: true, indexes: undefined };
+  const buildIndex = () => openPart(name, storeModule, ordered, OWN_OPTIONS);
   const lifecycle = new StoreLifecycle(ownNode);
   const listing = new StoreListing(
     keyspace,

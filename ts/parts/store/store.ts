@@ -23,6 +23,7 @@ import { closedError, type StoreLifecycle } from "./lifecycle.ts";
 import type { StoreListing, StoreListOptions } from "./listing.ts";
 import { allWritten, listOf } from "./many.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
+import { StoreIndex } from "./store-index.ts";
 import { StoreTransaction } from "./transaction.ts";
 import { type StoreWatch, watchUntilClosed } from "./watch.ts";
 
@@ -448,6 +449,16 @@ export class Store<Value = unknown> implements AsyncDisposable {
   ): AsyncGenerator<ListEntry<StoreListedKey<Options>, Value | undefined>, void, undefined>;
   entries(...args: unknown[]): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
     return this.listing.entries(args);
+  }
+
+  /**
+   * Returns the handle to an index that the option `indexes` has declared.
+   *
+   * @param name - The index's name. If there is no such index, the handle's methods reject.
+   * @returns The handle, with `list`, `entries` and `count`.
+   */
+  index(name: string): StoreIndex<Value> {
+    return new StoreIndex(this.keyspace.index(name), this.lifecycle);
   }
 
   /**

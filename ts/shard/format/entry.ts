@@ -10,6 +10,7 @@ import { NATIVE_FROM, putLatin1 } from "../../base/codec/text.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { Writer, writeByte, writeBytes, writeVarint } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import type { IndexSet } from "../../base/indexes/definition.ts";
 import { ENTRY_BYTES_MAX, UNFRAGMENTED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
@@ -27,6 +28,7 @@ import {
   writeSized,
   writeSizedValue,
 } from "./fields.ts";
+import { writeIndexSet } from "./indexes.ts";
 import { writeNativeCertificate } from "./migration.ts";
 import { readVerdict, type Verdict } from "./transactions.ts";
 
@@ -45,6 +47,7 @@ const FRAGMENT = 37;
 const STAMPS = 39;
 const INDEX_KEYS = 61;
 const IDS = 63;
+const INDEXES = 71;
 
 const FRAGMENT_BYTES = 1024 * 1024;
 
@@ -286,9 +289,14 @@ export class EntryWriter {
     endSized(this.entry, this.beginSection(CHECK));
   }
 
-  /** Creates the ordered index if necessary, and adds the next batch of existing keys to it. */
-  addIndexKeys(): void {
-    endSized(this.entry, this.beginSection(INDEX_KEYS));
+  /**
+   * Creates the declared indexes, or else the index in key order, and adds the next batch of
+   * existing keys to them.
+   */
+  addIndexKeys(declared?: IndexSet): void {
+    const start = this.beginSection(declared ? INDEXES : INDEX_KEYS);
+    if (declared) writeIndexSet(this.entry, declared);
+    endSized(this.entry, start);
   }
 
   private beginSection(kind: number): number {

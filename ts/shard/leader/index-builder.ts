@@ -1,27 +1,34 @@
-/** Builds a shard's ordered index through its log. */
+/** Builds a shard's indexes through its log. */
 import { pause } from "../../base/flow/deadline.ts";
+import { type IndexSet, NO_INDEXES } from "../../base/indexes/definition.ts";
 import { HASH_END } from "../../base/limits.ts";
+import type { NativeShardInfo } from "../../replica/addon/engine-types.ts";
 
 /** Delay after a step that was lost. */
 const RETRY_MS = 20;
 
+/** The engine's account of a shard's indexes. */
+export type IndexState = Pick<NativeShardInfo, "indexedBelow" | "indexVersion" | "declaredIndexes">;
+
 /** Dependencies of `IndexBuilder`. */
 export interface IndexBuilderContext {
   isLeading(): boolean;
-  /** The hash below which the engine has indexed all keys. */
-  indexedBelow(): number;
-  /** Replicates one step, whatever its outcome. */
-  step(): Promise<void>;
+  state(): IndexState;
+  /** Replicates a step for the declared indexes or for the key order, whatever its outcome. */
+  step(declared: IndexSet | undefined): Promise<void>;
   failed(error: unknown): void;
 }
 
 /**
- * Proposes one step at a time while this node leads an ordered shard whose index is incomplete.
- * The progress is replicated, so any later leader continues. A new shard needs a single step.
+ * Proposes one step at a time while this node leads a shard whose indexes are incomplete, or older
+ * than the directory's. The progress is replicated, so any later leader continues. A new shard needs
+ * one step for the key order and one for all declared indexes.
  */
 export class IndexBuilder {
+  /** The keyspace's declared indexes, as far as this node knows. The shard may have later ones. */
+  declared: IndexSet = NO_INDEXES;
   private readonly context: IndexBuilderContext;
-  private isWanted = false;
+  private isOrdered = false;
   private isRunning = false;
   private isClosed = false;
 
@@ -31,14 +38,31 @@ export class IndexBuilder {
 
   /** Records that the shard's keyspace is ordered. */
   enable(): void {
-    if (this.isWanted) return;
-    this.isWanted = true;
+    if (this.isOrdered) return;
+    this.isOrdered = true;
     this.resume();
+  }
+
+  /** Records the keyspace's declared indexes. */
+  declare(indexes: IndexSet): void {
+    this.declared = indexes;
+    this.resume();
+  }
+
+  /**
+   * The hash below which a declared index is complete, or without a number the index in key order.
+   * Returns `null` if the shard has dropped the index.
+   */
+  indexedBelow(index: number | undefined): number | null {
+    const { indexedBelow, indexVersion, declaredIndexes } = this.context.state();
+    if (index === undefined) return indexedBelow;
+    const below = declaredIndexes.find(([number]) => number === index)?.[1];
+    return below ?? (index > indexVersion ? 0 : null);
   }
 
   /** Call when this node starts leading. */
   resume(): void {
-    if (!this.isWanted || this.isRunning) return;
+    if (this.isRunning || (!this.isOrdered && this.declared.version === 0)) return;
     this.isRunning = true;
     // The caller may be in the middle of applying an entry.
     queueMicrotask(() => void this.run());
@@ -52,13 +76,17 @@ export class IndexBuilder {
   private async run(): Promise<void> {
     const { context } = this;
     try {
-      let before = -1;
+      let before = "";
       while (!this.isClosed && context.isLeading()) {
-        const indexedBelow = context.indexedBelow();
-        if (indexedBelow === HASH_END) return;
-        const isLost = indexedBelow === before;
-        before = isLost ? -1 : indexedBelow;
-        await (isLost ? pause(RETRY_MS) : context.step());
+        const { indexedBelow, indexVersion, declaredIndexes } = context.state();
+        const needsDeclared =
+          indexVersion < this.declared.version ||
+          declaredIndexes.some(([, below]) => below < HASH_END);
+        if (!needsDeclared && (!this.isOrdered || indexedBelow === HASH_END)) return;
+        const progress = [indexedBelow, indexVersion, declaredIndexes].join();
+        const isLost = progress === before;
+        before = isLost ? "" : progress;
+        await (isLost ? pause(RETRY_MS) : context.step(needsDeclared ? this.declared : undefined));
       }
     } catch (error) {
       context.failed(error);

@@ -1,8 +1,10 @@
 /** Dispatches commands on a shard's leader and handles gaining and losing leadership. */
+
 import { identityOfEncoded } from "../../base/codec/key.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
+import type { IndexSet } from "../../base/indexes/definition.ts";
 import { isClientNode } from "../../base/limits.ts";
 import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { ReplicaContext } from "../../replica/machine/context.ts";
@@ -481,9 +483,9 @@ export class Leadership {
     this.queues.send({ call: null, write: (writer) => writer.addStep(step), onResult });
   }
 
-  /** Replicates a step of building the ordered index. Also resolves if it may have been lost. */
-  indexKeys(): Promise<void> {
-    return this.logAlone((writer) => writer.addIndexKeys());
+  /** Replicates a step of building indexes. Also resolves if it may have been lost. */
+  indexKeys(declared?: IndexSet): Promise<void> {
+    return this.logAlone((writer) => writer.addIndexKeys(declared));
   }
 
   /** Replicates an entry with the current time. Also resolves if it may have been lost. */

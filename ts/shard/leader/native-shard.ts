@@ -5,6 +5,7 @@ import { captureValue, shareCaptured } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { atTickEnd } from "../../base/flow/scheduler.ts";
+import type { IndexSet } from "../../base/indexes/definition.ts";
 import type {
   KeyHash,
   NativeEngine,
@@ -37,6 +38,7 @@ import type { Expiry } from "../module/expiry.ts";
 import type { ValuePerKey } from "../module/module.ts";
 import type { ShardObserver } from "../module/observer.ts";
 import { isInExpiringQuery, queryContext, runQuery, runQueryWithExpiry } from "../module/query.ts";
+import { TermChecks } from "../module/term-checks.ts";
 import type { WorkMeter } from "../module/work-meter.ts";
 import type { KeyIndex, ShardEntry } from "../protocol/entry.ts";
 import type { EntryImage } from "../protocol/entry-codec.ts";
@@ -169,8 +171,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.rangeCopy = new RangeCopy(engine, group, place.spool, () => this.leadership.bytesLogged);
     this.indexBuilder = new IndexBuilder({
       isLeading: () => this.leaderInfo !== null,
-      indexedBelow: () => this.indexedBelow,
-      step: () => this.leadership.indexKeys(),
+      state: () => engine.shardInfo(group) ?? UNINITIALIZED_INFO,
+      step: (declared) => this.leadership.indexKeys(declared),
       failed: place.failed,
     });
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
@@ -262,10 +264,6 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return this.engine.shardInfo(this.group)?.changes ?? 0;
   }
 
-  get indexedBelow(): number {
-    return this.engine.shardInfo(this.group)?.indexedBelow ?? 0;
-  }
-
   get applied(): number {
     return this.reach.applied;
   }
@@ -278,6 +276,14 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const state = this.engine.shardState(this.group);
     if (state === null) throw new RaftKVError("NO_LEADER", "the group is being closed");
     return { index: state.index, next: () => state.next(), close: () => undefined };
+  }
+
+  /** Adopts the keyspace's declared indexes, unless they are the known ones. */
+  setIndexes(indexes: IndexSet): void {
+    if (indexes.version <= this.indexBuilder.declared.version) return;
+    const checks = indexes.indexes.length === 0 ? null : new TermChecks(this.keyspace, indexes);
+    for (const runner of [this.runner, this.alarmRunner]) runner.termChecks = checks;
+    this.indexBuilder.declare(indexes);
   }
 
   /** Holds the alarms and the work that the module hands out, or releases them with `null`. */

@@ -14,6 +14,7 @@ import { type Alarms, type AlarmTimes, alarmTimes, parseAlarms } from "./alarms.
 import { describeOwner, describeThrown, describeValue, ignoreRejection } from "./describe.ts";
 import { ALARM, validateExpiryTime } from "./expiry.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
+import type { TermChecks } from "./term-checks.ts";
 import { WorkMeter } from "./work-meter.ts";
 
 /** The time and random source of a command. */
@@ -87,6 +88,8 @@ export class CommandRunner {
   checksWhole = true;
   /** If `false`, a new value is neither copied nor validated until it is encoded. */
   copies = true;
+  /** Set if the keyspace has declared indexes. */
+  termChecks: TermChecks | null = null;
   module: ValuePerKey;
   /** Callers time their commands with it, because only they know the key's hash. */
   readonly meter: WorkMeter = new WorkMeter();
@@ -122,11 +125,14 @@ export class CommandRunner {
     let problem: string | null;
     let cause: unknown;
     let isCalling = true;
+    let refusal: Refusal | null = null;
     try {
       const outcome: unknown = this.module.command(previous, size, key, argument, context);
       isCalling = false;
       problem = this.acceptOutcome(outcome, previous) ?? this.acceptExpiry();
       if (problem === null && context.areAlarmsAssigned) problem = this.acceptAlarms();
+      if (problem === null && this.termChecks !== null && !this.isMarkedUnchanged)
+        refusal = this.termChecks.check(key, this.next);
     } catch (thrown) {
       ignoreRejection(thrown);
       problem = describeThrown(thrown);
@@ -135,7 +141,7 @@ export class CommandRunner {
       if (isCalling && !isMalformed) cause = thrown;
     }
     context.entry = null;
-    if (problem === null) return null;
+    if (problem === null) return refusal;
     return commandFailed(this.keyspace, key, problem, cause);
   }
 

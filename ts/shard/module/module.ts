@@ -1,4 +1,5 @@
 /** The interfaces that an application implements for a keyspace: its module and leader hook. */
+import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 
 /** The last argument of a module's callbacks. It is valid only during the call. */
 export interface CommandContext {
@@ -135,6 +136,11 @@ export interface ValuePerKey<
    * each time.
    */
   readonly copies?: boolean | undefined;
+  /**
+   * Indexes on fields of the values, such as `{ owner: ["tenant", "owner"] }`. Opening the keyspace
+   * adds those that it lacks. Read them with `Keyspace.index`.
+   */
+  readonly indexes?: IndexDeclarations | undefined;
   /**
    * Computes a key's next value. Class instances are stored as plain objects, without their
    * methods. If the callback throws, the call fails with `COMMAND_FAILED`.

@@ -176,7 +176,7 @@ export type ShardRead =
   | { readonly type: "keys"; readonly from: number; readonly limit: number }
   | ListRead
   | CountRead
-  | { readonly type: "indexed"; readonly from: number }
+  | { readonly type: "indexed"; readonly from: number; readonly index?: number | undefined }
   | FeedRead
   | PresentRead
   | ChunkRead
@@ -256,7 +256,10 @@ export function isEveryKey({ lower, upper }: KeyBounds): boolean {
 }
 
 /** The keys within bounds whose hashes are in a range. */
-export interface KeySelection extends HashRange, KeyBounds {}
+export interface KeySelection extends HashRange, KeyBounds {
+  /** The number of the declared index whose entries the bounds select. Needs feature level 4. */
+  readonly index?: number | undefined;
+}
 
 /** Counts the first keys of a selection. The shard must own `start`. Needs feature level 3. */
 export interface CountRead extends KeySelection {
@@ -288,7 +291,7 @@ export interface SelectedReply extends HashRange {
 }
 
 /** Reads the keys with a hash in a range in key order. The shard must own `start`. */
-export interface ListRead extends HashRange, KeyBounds {
+export interface ListRead extends KeySelection {
   readonly type: "list";
   readonly reverse: boolean;
   readonly limit: number;
@@ -315,13 +318,15 @@ export interface ListReply {
   readonly isFull: boolean;
 }
 
-/** Answer to `indexed`, and to `list` while the ordered index is incomplete. */
+/** Answer to `indexed`, and to `list` while the index is incomplete. */
 export interface IndexedReply {
   readonly type: "indexed";
   /** All of the shard's keys with a lower hash are indexed. `HASH_END` once it is complete. */
   readonly below: number;
   /** End of the shard's range. */
   readonly end: number;
+  /** The declared index no longer exists. */
+  readonly isDropped?: true;
 }
 
 /** A query forwarded by another node. */

@@ -41,8 +41,10 @@ export interface ListedShard {
   readonly group: number;
   readonly range: HashRange;
   readonly now: number;
-  /** The hash below which all keys are in the ordered index. */
-  readonly indexedBelow: number;
+  readonly indexBuilder: {
+    /** See `IndexBuilder.indexedBelow`. */
+    indexedBelow(index: number | undefined): number | null;
+  };
   /** Reads a page without the keys that have expired at `now`; see `ScanExpiry`. */
   scanAt<Page>(
     now: number,
@@ -75,19 +77,28 @@ export function checkListRead({ lower, upper, limit, bytes }: ListRead): Refusal
   return new Refusal("REJECTED", "the request for a page is malformed");
 }
 
-/** Whether a key, which need not exist, lies within the bounds of a read. */
+/** Whether a key, which need not exist, lies within the bounds of a read. Its terms may be any. */
 export function isListed(
   { key, hash }: Pick<ShardEntry, "key" | "hash">,
   read: KeySelection,
 ): boolean {
   if (hash < read.start || hash >= read.end) return false;
+  if (read.index !== undefined) return true;
   const ordered = orderedKey(key);
   return read.lower <= ordered && ordered < read.upper;
 }
 
-/** The progress of the shard's ordered index. */
-export function readIndexed({ indexedBelow, range }: ListedShard): IndexedReply {
-  return { type: "indexed", below: indexedBelow, end: range.end };
+/** The progress of a declared index, or without a number of the index in key order. */
+export function readIndexed(shard: ListedShard, index: number | undefined): IndexedReply {
+  const below = shard.indexBuilder.indexedBelow(index);
+  const reply = { type: "indexed", below: below ?? 0, end: shard.range.end } as const;
+  return below === null ? { ...reply, isDropped: true } : reply;
+}
+
+/** The reply if the engine has no page: the index is incomplete, or the range has just moved. */
+export function withoutPage(shard: ListedShard, index: number | undefined): IndexedReply | Refusal {
+  const progress = readIndexed(shard, index);
+  return progress.below < HASH_END ? progress : notYet();
 }
 
 /**
@@ -101,16 +112,16 @@ export function readList(
   now: number,
   waits: boolean,
 ): MaybePromise<ListReply | IndexedReply | Refusal> {
-  const { start, end, reverse, limit } = read;
+  const { start, end, reverse, limit, index } = read;
   const [lower, upper] = [Buffer.from(read.lower, "latin1"), Buffer.from(read.upper, "latin1")];
   const { group } = shard;
   const reading = shard.scanAt(now, waits, (time) =>
-    engine.listShard(group, start, end, lower, upper, reverse, limit, time, waits),
+    engine.listShard(group, start, end, lower, upper, reverse, limit, time, waits, index),
   );
   return andThen(reading, (page) => {
     if (page instanceof Refusal) return page;
     if (page !== null) return replyOf(shard, engine, page, read);
-    return shard.indexedBelow < HASH_END ? readIndexed(shard) : notYet();
+    return withoutPage(shard, index);
   });
 }
 

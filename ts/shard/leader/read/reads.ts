@@ -190,7 +190,7 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
         )
       );
     case "indexed":
-      return shard.outside(read.from) ?? readIndexed(shard);
+      return shard.outside(read.from) ?? readIndexed(shard, read.index);
     case "answer":
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);

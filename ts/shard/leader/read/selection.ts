@@ -13,7 +13,7 @@ import {
   type SelectedReply,
 } from "../../protocol/requests.ts";
 import { isRange } from "../../protocol/status.ts";
-import { ABSENT, type ListedShard, readIndexed } from "./listing.ts";
+import { ABSENT, type ListedShard, withoutPage } from "./listing.ts";
 
 /** Bounds the time that one read spends on the event loop. */
 const COUNTED_KEYS_MAX = 16_384;
@@ -52,10 +52,20 @@ export function selectKeys(
   selection: KeySelection,
   { limit, countAt, waits }: { limit: number; countAt: number | null; waits: boolean },
 ): MaybePromise<SelectedPage | null> {
-  const { start, end } = selection;
+  const { start, end, index } = selection;
   const lower = Buffer.from(selection.lower, "latin1");
   const upper = Buffer.from(selection.upper, "latin1");
-  const reading = engine.selectKeys(group, start, end, lower, upper, limit, countAt ?? -1, waits);
+  const reading = engine.selectKeys(
+    group,
+    start,
+    end,
+    lower,
+    upper,
+    limit,
+    countAt ?? -1,
+    waits,
+    index,
+  );
   return andThen(reading, (page) => page && decodePage(page, selection));
 }
 
@@ -105,8 +115,7 @@ export function readCount(
   );
   return andThen(reading, (found) => {
     if (found instanceof Refusal) return found;
-    if (found === null)
-      return !isEveryKey(read) && shard.indexedBelow < HASH_END ? readIndexed(shard) : notYet();
+    if (found === null) return isEveryKey(read) ? notYet() : withoutPage(shard, read.index);
     let { count } = found.reply;
     // These keys have a due alarm, which may hide an expiry or go on to postpone it.
     for (const { hash, fingerprint, encoded } of found.keys) {

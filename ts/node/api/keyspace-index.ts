@@ -1,0 +1,130 @@
+/** The handle to a declared index. */
+import { checkIndexName } from "../../base/indexes/definition.ts";
+import type { Term } from "../../base/indexes/terms.ts";
+import { checkArguments } from "../../base/validation.ts";
+import { refuse } from "../../calls/call.ts";
+import type { IndexListOptions, IndexRangeOptions } from "../../config/options/index-options.ts";
+import {
+  checkCountOptions,
+  checkListOptions,
+  cursorOf,
+  type ListEntry,
+  type ListPage,
+  type ListPlan,
+  type SelectionPlan,
+} from "../../config/options/list-options.ts";
+import type { IndexStatus } from "../keyspaces/declared-indexes.ts";
+import type { MergedPage } from "../keyspaces/listing.ts";
+
+/** @internal How a keyspace's handle reads. */
+export interface IndexReads {
+  readonly keyspace: string;
+  page(plan: ListPlan): Promise<MergedPage>;
+  /** Reports the exceptions of `plan` during iteration. */
+  pages(plan: () => ListPlan): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined>;
+  count(plan: SelectionPlan): Promise<number>;
+  status(): Promise<IndexStatus>;
+}
+
+const ONE_OBJECT = "Pass the prefix and the options as one object.";
+
+/**
+ * Finds a keyspace's keys by fields of their values. Obtain one from `Keyspace.index`.
+ *
+ * Entries are sorted by their terms, and then by key. Besides the errors of `Keyspace.list`, methods
+ * reject with `NO_SUCH_INDEX`, and with `INDEX_CONFLICT` if another process has redefined the index.
+ */
+export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[]> {
+  /** The index's name. */
+  readonly name: string;
+  private readonly reads: IndexReads;
+
+  /** @internal Created by `Keyspace.index`. */
+  constructor(name: string, reads: IndexReads) {
+    this.name = name;
+    this.reads = reads;
+  }
+
+  /**
+   * Reads one page. It reflects every write that was acknowledged before the call. A key that has
+   * the same terms throughout a listing appears on exactly one page, even during splits and merges.
+   *
+   * @param options - The terms to select, the direction, page size and cursor. `query` is the
+   *   argument for the module's `query`, whose answer becomes each entry's `value`; omit it to list
+   *   only keys.
+   * @returns The entries, and a cursor unless this is the last page.
+   * @throws `INVALID_TERM`, `INVALID_OPTION` or `INVALID_CURSOR` for an invalid argument.
+   * @throws `SHARD_BUSY` while the index is being built.
+   */
+  list(
+    options?: IndexListOptions<Terms> & { readonly query?: undefined },
+  ): Promise<ListPage<K, undefined>>;
+  /** As above, with the answer of a query for each key. */
+  list(
+    options: IndexListOptions<Terms> & { readonly query: Query },
+  ): Promise<ListPage<K, QueryRet>>;
+  async list(...args: unknown[]): Promise<ListPage<unknown, unknown>> {
+    try {
+      const plan = this.plan("list", args);
+      const { entries, resume } = await this.reads.page(plan);
+      return resume === null ? { entries } : { entries, cursor: cursorOf(plan, resume) };
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /**
+   * Iterates over what `list` returns page by page, with the same guarantees.
+   *
+   * @param options - As for `list`, except that `limit` is the total number of entries.
+   * @returns The entries in index order.
+   * @throws As `list`, during iteration.
+   */
+  entries(
+    options?: IndexListOptions<Terms> & { readonly query?: undefined },
+  ): AsyncGenerator<ListEntry<K, undefined>, void, undefined>;
+  /** As above, with the answer of a query for each key. */
+  entries(
+    options: IndexListOptions<Terms> & { readonly query: Query },
+  ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
+  entries(...args: unknown[]): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+    return this.reads.pages(() => this.plan("entries", args));
+  }
+
+  /**
+   * Counts entries on their leaders, with the guarantees of `list`.
+   *
+   * @param options - The terms to select. Default: all keys that have the index's fields.
+   * @returns The number of keys.
+   * @throws As `list`.
+   */
+  count(options?: IndexRangeOptions<Terms>): Promise<number>;
+  async count(...args: unknown[]): Promise<number> {
+    try {
+      return await this.reads.count(checkCountOptions(this.optionsOf("count", args), this.name));
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /**
+   * Describes the index.
+   *
+   * @returns Its definition, the progress of its build, and the keys that it cannot hold.
+   */
+  async status(): Promise<IndexStatus> {
+    checkIndexName(this.name);
+    return this.reads.status();
+  }
+
+  private plan(method: "list" | "entries", args: readonly unknown[]): ListPlan {
+    const extent = method === "list" ? "page" : "iteration";
+    return checkListOptions(this.reads.keyspace, this.optionsOf(method, args), extent, this.name);
+  }
+
+  private optionsOf(method: string, args: readonly unknown[]): object {
+    checkIndexName(this.name);
+    checkArguments(args, { usage: `index.${method}(options)`, count: 1, remedy: ONE_OBJECT });
+    return args[0] === undefined ? {} : (args[0] as object);
+  }
+}

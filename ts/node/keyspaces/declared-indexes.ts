@@ -1,0 +1,188 @@
+/** Adds declared indexes to keyspaces, finds them by name, and reports on them. */
+import type { Key } from "../../base/codec/key.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import {
+  type IndexDefinition,
+  isSameIndex,
+  type StoredIndex,
+} from "../../base/indexes/definition.ts";
+import { TERMS_ALLOWED } from "../../base/indexes/terms.ts";
+import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
+import { describeConflict, indexesOf } from "../../cluster/directory/indexes.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
+import { describeKey } from "../../shard/module/describe.ts";
+import type { Core } from "../core/core.ts";
+import type { Listing } from "./listing.ts";
+import type { Selections } from "./selection.ts";
+
+/** The feature level that declared indexes need. */
+export const INDEXES_LEVEL = 4;
+/** Keys with invalid terms that a status names. */
+const INVALID_KEYS_MAX = 10;
+
+/** A declared index and the state of its entries. */
+export interface IndexStatus extends IndexDefinition {
+  /** The share of the keys that is indexed, from 0 to 1. The index can be read at 1. */
+  readonly progress: number;
+  /**
+   * The number of keys that the index omits, because a field cannot be a term. They were written
+   * before the index existed, or by a restore or import. 0 until `progress` is 1.
+   */
+  readonly invalid: number;
+  /** The first ten of those keys. */
+  readonly invalidKeys: readonly Key[];
+}
+
+/** Dependencies of `DeclaredIndexes`. */
+export interface DeclaredIndexesContext {
+  readonly core: Core;
+  readonly listing: Listing;
+  readonly selections: Selections;
+  /** The keyspace in the local directory. @throws `NO_SUCH_KEYSPACE` */
+  entry(keyspace: string): KeyspaceEntry;
+  /** Brings the local directory up to date. */
+  catchUp(call?: CallSettings): Promise<void>;
+  /** Adds indexes to the directory, and brings the local copy up to date. */
+  add(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void>;
+}
+
+/**
+ * The caller's side of declared indexes. Declaring only ever adds an index, so releases of an
+ * application with different declarations can run side by side.
+ */
+export class DeclaredIndexes {
+  private readonly context: DeclaredIndexesContext;
+  /**
+   * What this process has declared, by keyspace and index name. After another process has redefined
+   * an index, reading it here would return rows that the application does not expect.
+   */
+  private readonly expected = new Map<string, IndexDefinition>();
+
+  constructor(context: DeclaredIndexesContext) {
+    this.context = context;
+  }
+
+  /** Adds the indexes that a keyspace lacks, and waits for their builds. @throws `INDEX_CONFLICT` */
+  async declare(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void> {
+    if (indexes.length === 0) return;
+    try {
+      await this.addAndWait(keyspace, indexes);
+    } catch (error) {
+      // The local directory still listed a dropped index. It has caught up since.
+      if (!(error instanceof RaftKVError) || error.code !== "NO_SUCH_INDEX") throw error;
+      await this.addAndWait(keyspace, indexes);
+    }
+  }
+
+  private async addAndWait(name: string, indexes: readonly IndexDefinition[]): Promise<void> {
+    const { context } = this;
+    const isStored = (wanted: IndexDefinition) => {
+      const stored = findIndex(context.entry(name), wanted.name);
+      return stored !== undefined && isSameIndex(stored, wanted);
+    };
+    if (!indexes.every(isStored)) await context.add(name, indexes);
+    const keyspace = context.entry(name);
+    for (const index of indexes) this.expected.set(idOf(keyspace, index.name), index);
+    const waits = indexes.map(async (wanted) => {
+      const index = await this.resolve(name, { name: wanted.name, terms: 0 }, DEFAULT_CALL);
+      if (await context.listing.waitUntilIndexed(keyspace, index))
+        await this.warnOfInvalidKeys(keyspace, index);
+    });
+    await Promise.all(waits);
+  }
+
+  /** Finds the index for a read. @throws `NO_SUCH_INDEX`, `INDEX_CONFLICT` or `INVALID_OPTION` */
+  async resolve(name: string, selector: IndexSelector, call: CallSettings): Promise<StoredIndex> {
+    const found = this.find(name, selector);
+    if (!(found instanceof RaftKVError)) return found;
+    await this.context.catchUp(call);
+    const latest = this.find(name, selector);
+    if (latest instanceof RaftKVError) throw latest;
+    return latest;
+  }
+
+  private find(name: string, selector: IndexSelector): StoredIndex | RaftKVError {
+    const keyspace = this.context.entry(name);
+    const index = findIndex(keyspace, selector.name);
+    if (index === undefined) return noSuchIndex(keyspace, selector.name);
+    const details = { keyspace: name, index: index.name };
+    const expected = this.expected.get(idOf(keyspace, index.name));
+    if (expected !== undefined && !isSameIndex(index, expected))
+      return new RaftKVError("INDEX_CONFLICT", describeConflict(name, index, expected), details);
+    if (selector.terms <= index.fields.length) return index;
+    const message = `a selector has ${selector.terms} terms, but the index ${index.name} has only the fields ${index.fields.join(", ")}. Pass at most one term for each`;
+    return new RaftKVError("INVALID_OPTION", message, details);
+  }
+
+  /** Describes a keyspace's indexes, in the order in which they were added. */
+  async list(name: string): Promise<IndexStatus[]> {
+    await this.context.catchUp();
+    const keyspace = this.context.entry(name);
+    const described = indexesOf(keyspace).indexes.map((index) =>
+      this.describe(keyspace, index).catch((error: unknown) => {
+        if (error instanceof RaftKVError && error.code === "NO_SUCH_INDEX") return [];
+        throw error;
+      }),
+    );
+    return (await Promise.all(described)).flat();
+  }
+
+  /** Describes one index. @throws `NO_SUCH_INDEX` or `INDEX_CONFLICT` */
+  async status(keyspace: string, name: string): Promise<IndexStatus> {
+    const index = await this.resolve(keyspace, { name, terms: 0 }, DEFAULT_CALL);
+    return this.describe(this.context.entry(keyspace), index);
+  }
+
+  private async describe(keyspace: KeyspaceEntry, index: StoredIndex): Promise<IndexStatus> {
+    const { name, fields, unique } = index;
+    const progress = await this.context.listing.progress(keyspace, index);
+    const omitted = progress < 1 ? NONE_OMITTED : await this.omitted(keyspace, index);
+    return { name, fields: [...fields], unique, progress, ...omitted };
+  }
+
+  private async omitted(keyspace: KeyspaceEntry, index: StoredIndex): Promise<Omitted> {
+    const { listing, selections } = this.context;
+    const selection = { ...INVALID_ENTRIES, call: DEFAULT_CALL };
+    const invalid = await selections.count(keyspace, selection, index);
+    if (invalid === 0) return NONE_OMITTED;
+    const page = { reverse: false, limit: INVALID_KEYS_MAX, query: undefined, scope: "" };
+    const { entries } = await listing.page(keyspace, { ...selection, ...page }, index);
+    return { invalid, invalidKeys: entries.map(({ key }) => key as Key) };
+  }
+
+  /** An unavailable shard must not stop the application from starting. */
+  private async warnOfInvalidKeys(keyspace: KeyspaceEntry, index: StoredIndex): Promise<void> {
+    const omitted = await this.omitted(keyspace, index).catch(() => NONE_OMITTED);
+    if (omitted.invalid === 0) return;
+    const message =
+      `the index ${index.name} of keyspace ${keyspace.name} omits ${omitted.invalid} of its keys, ` +
+      `such as ${describeKey(omitted.invalidKeys[0])}, because one of the fields ${index.fields.join(", ")} ` +
+      `is not a term. ${TERMS_ALLOWED}. Correct or delete these values; listIndexes names them`;
+    const details = { keyspace: keyspace.name, index: index.name };
+    this.context.core.emitWarning(new RaftKVError("INVALID_TERM", message, details));
+  }
+}
+
+type Omitted = Pick<IndexStatus, "invalid" | "invalidKeys">;
+
+const NONE_OMITTED: Omitted = { invalid: 0, invalidKeys: Object.freeze([]) };
+
+/** A keyspace's index of this name, if it has one. */
+export function findIndex(keyspace: KeyspaceEntry, name: string): StoredIndex | undefined {
+  return indexesOf(keyspace).indexes.find((index) => index.name === name);
+}
+
+/** The error for a name that none of a keyspace's indexes has. */
+export function noSuchIndex(keyspace: KeyspaceEntry, index: string): RaftKVError {
+  const names = indexesOf(keyspace).indexes.map(({ name }) => name);
+  const message =
+    names.length === 0
+      ? `keyspace ${keyspace.name} has no indexes. Declare ${index} under indexes when you open it`
+      : `keyspace ${keyspace.name} has no index ${index}. Its indexes are: ${names.join(", ")}`;
+  return new RaftKVError("NO_SUCH_INDEX", message, { keyspace: keyspace.name, index });
+}
+
+function idOf(keyspace: KeyspaceEntry, index: string): string {
+  return `${keyspace.number} ${index}`;
+}

@@ -1,0 +1,40 @@
+/** Rejects values that a declared index cannot hold. */
+import type { IndexSet } from "../../base/indexes/definition.ts";
+import { TERMS_ALLOWED, TermReader } from "../../base/indexes/terms.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
+import { describeOwner } from "./describe.ts";
+
+/** Callers recognize the refusal by this text, so it is permanent. */
+const REFUSAL = /^the index ([\w-]+) cannot hold /;
+
+/**
+ * Checks the values that commands produce against a keyspace's indexes. Replicas do not depend on
+ * it: they set aside a key with an invalid term, however it was written.
+ */
+export class TermChecks {
+  private readonly keyspace: string;
+  private readonly readers: readonly TermReader[];
+
+  constructor(keyspace: string, { indexes }: IndexSet) {
+    this.keyspace = keyspace;
+    this.readers = indexes.map((index) => new TermReader(index));
+  }
+
+  /** The refusal for a key's next value, or `null`. A caller of 0.4.0 reports a failed command. */
+  check(key: unknown, value: unknown): Refusal | null {
+    for (const reader of this.readers) {
+      const invalid = reader.check(value);
+      if (invalid === null) continue;
+      const message =
+        `the index ${reader.index.name} cannot hold the value for ${describeOwner(this.keyspace, key)}: ` +
+        `the field ${invalid.field} is ${invalid.problem}. ${TERMS_ALLOWED}. Convert the field, or leave it out`;
+      return new Refusal("COMMAND_FAILED", message);
+    }
+    return null;
+  }
+}
+
+/** The name of the index if a refusal comes from `TermChecks`. */
+export function indexOfInvalidTerm({ code, message }: Refusal): string | undefined {
+  return code === "COMMAND_FAILED" ? REFUSAL.exec(message)?.[1] : undefined;
+}
