@@ -331,7 +331,7 @@ fn check_selection(
     assert_eq!(sorted_numbers(&records), numbers);
 }
 
-fn transfer(sender: &mut Shard, receiver: &mut Shard, moved: Transfer) {
+pub(super) fn transfer(sender: &mut Shard, receiver: &mut Shard, moved: Transfer) {
     let transfer = moved.number;
     step(receiver, Step::Expect(moved));
     step(sender, Step::Begin(moved));

@@ -1,6 +1,7 @@
 //! Whole-crate tests. They live inside the crate so that they can disable its guards.
 
 mod application;
+mod declared_indexes;
 mod entries;
 mod evicted_expiry;
 mod eviction;
