@@ -27,6 +27,8 @@ export interface TestJob {
 /** Runs the queue module on one value, as a shard would. */
 export class QueueHarness {
   now = START;
+  /** `false` while a member runs 0.4.0. */
+  renumbers = false;
   state: QueueState | undefined;
 
   add(data: unknown, options?: JobOptions): number {
@@ -52,6 +54,7 @@ export class QueueHarness {
       ends: NO_OUTCOMES,
       want: 0,
       lease: LEASE,
+      renumbers: this.renumbers,
       ...overrides,
     } as const;
     return this.send(command) as WorkResult;

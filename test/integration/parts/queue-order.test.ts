@@ -9,7 +9,7 @@ import { NO_OUTCOMES, QueueHarness, type TestJob } from "./queue-harness.ts";
 
 function started(count: number) {
   const queue = new QueueHarness();
-  queue.work({ renumbers: true });
+  queue.renumbers = true;
   for (const data of range(0, count)) queue.add(data);
   const postpone = ({ job, token }: TestJob, delay: number) =>
     queue.work({ ends: { ...NO_OUTCOMES, back: [[job, token, false, delay]] } });

@@ -410,7 +410,6 @@ function expire(state: QueueState, command: ExpireCommand, now: number): number 
 function work(state: QueueState, command: WorkCommand, now: number): WorkResult {
   const { worker, want, lease, isClosing = false } = command;
   const { done, failed, back, started } = command.ends;
-  if (command.renumbers) state.renumbers = true;
   const ignored: number[] = [];
   for (const outcome of done) if (!complete(state, outcome, now)) ignored.push(outcome[0]);
   for (const outcome of failed) if (!fail(state, outcome, now)) ignored.push(outcome[0]);
@@ -424,6 +423,8 @@ function work(state: QueueState, command: WorkCommand, now: number): WorkResult 
   const [token, jobs] = leaseWithinLimits(state, request, now, (count) =>
     leaseJobs(state, count, lease, now),
   );
+  // An unchanged head lets an interrupted restore be repeated.
+  if (command.renumbers && jobs.length > 0) state.renumbers = true;
   const { isPaused, hasObjects, limiter, cancelledNext: cancelled, recalled } = state;
   const tasks = { hasTask: assignTask(state, now), hasObjects };
   const control = { isPaused, isLimited: limiter !== undefined, cancelled, recalled, ignored };

@@ -133,7 +133,8 @@ export class QueueStore extends QueueConnection {
     if (!(await this.emptyInbox())) return;
     for (let loads = 0; loads < DUE_LOADS_MAX; loads++) {
       const view = await this.view({ view: "archive" });
-      if (view?.hasUnplacedJobs) await this.command({ type: "expire" });
+      const mustPlace = view?.hasUnplacedJobs && !(await this.archive.isRestoring());
+      if (mustPlace) await this.command({ type: "expire" });
       else if (!view?.hasDueJobs) return;
       else if ((await this.archive.lock.run(this.loadDue)) !== "moved") return;
     }

@@ -487,11 +487,11 @@ export function drain(state: QueueState, before: number, isLast: boolean, now: n
   if (isLast && count < DRAINED_MAX && state.stop === 0) {
     state.head = Math.max(state.head, Math.min(before, state.next));
   }
-  const { drained = { before: 0, token: 0, uncounted: 0 } } = state;
-  const covered = before >= drained.before ? { before, token: state.token } : drained;
+  const { drained = { before: 0, uncounted: 0 } } = state;
   // A drain with a higher bound may still be running.
   const isOver = isLast && count < DRAINED_MAX && before >= drained.before;
-  state.drained = { ...covered, uncounted: 0, until: isOver ? 0 : now + DRAIN_STEP_MS };
+  const until = isOver ? 0 : now + DRAIN_STEP_MS;
+  state.drained = { before: Math.max(before, drained.before), token: state.token, uncounted: 0, until };
   return count + drained.uncounted;
 }
 
