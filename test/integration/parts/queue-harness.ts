@@ -36,6 +36,7 @@ export class QueueHarness {
       type: "add",
       jobs: [newJob(data, options)],
       isAgain: true,
+      renumbers: this.renumbers,
     }) as AddResult;
     return answer.numbers![0]!;
   }

@@ -32,6 +32,16 @@ it("places returning jobs by due time, and returned ones where they were", () =>
   expect(queue.take(9).map(({ data }) => data)).toEqual([4, 5, 3, 1, "after 1", 0, 2, "last"]);
 });
 
+it("keeps the numbers of jobs for an hour after a caller of 0.4.0 has added one", () => {
+  const { queue, postpone } = started(2);
+  queue.send({ type: "add", jobs: [], isAgain: true });
+  postpone(queue.take(1)[0]!, 0);
+  queue.now += 3_600_000;
+  const [again] = queue.take(1);
+  postpone(again!, 0);
+  expect([again, ...queue.take(2)].map((one) => one?.job)).toEqual([1, 2, 3]);
+});
+
 it("does not let a job that becomes due escape a drain", () => {
   const { queue, postpone } = started(3);
   postpone(queue.take(1)[0]!, 10);

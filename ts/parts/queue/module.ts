@@ -98,8 +98,13 @@ export interface IdCheck {
   readonly taken: readonly string[];
 }
 
+interface FromCaller {
+  /** Whether no member runs 0.4.0. A caller of 0.4.0 omits it. */
+  readonly renumbers?: boolean;
+}
+
 /** Adds jobs. Returns an `AddResult`. */
-interface AddCommand {
+interface AddCommand extends FromCaller {
   readonly type: "add";
   readonly jobs: readonly NewJob[];
   readonly isAgain: boolean;
@@ -108,7 +113,7 @@ interface AddCommand {
 }
 
 /** Reports outcomes and leases up to `want` jobs. Returns a `WorkResult`. */
-interface WorkCommand {
+interface WorkCommand extends FromCaller {
   readonly type: "work";
   /** A random name. */
   readonly worker: string;
@@ -116,8 +121,6 @@ interface WorkCommand {
   readonly want: number;
   readonly lease: number;
   readonly isClosing?: boolean;
-  /** See `QueueState.renumbers`. */
-  readonly renumbers?: boolean;
 }
 
 /** Does what precedes every command, queues the due jobs, and then what its fields ask for. */
@@ -246,6 +249,8 @@ const OPERATOR_COMMANDS = '{"type":"pause","isPaused":true}, or raft-kv queue';
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 200;
 const IDLE_TIME_DIVISOR = 4;
+/** For this long after a caller of 0.4.0 has added or leased jobs, it may look them up. */
+const OLD_CALLER_MS = 3_600_000;
 
 /** The queue module. `archive/keys.ts` lists its keys. */
 export const queueModule: ValuePerKey<
@@ -399,6 +404,11 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
   }
 }
 
+function noteCaller(state: QueueState, { renumbers }: FromCaller, now: number): void {
+  if (renumbers === undefined) state.renumbersFrom = now + OLD_CALLER_MS;
+  else if (renumbers) state.renumbersFrom ??= 0;
+}
+
 function expire(state: QueueState, command: ExpireCommand, now: number): number | null {
   const { turn, startsDrain, recall } = command;
   promoteDue(state, now);
@@ -424,7 +434,7 @@ function work(state: QueueState, command: WorkCommand, now: number): WorkResult 
     leaseJobs(state, count, lease, now),
   );
   // An unchanged head lets an interrupted restore be repeated.
-  if (command.renumbers && jobs.length > 0) state.renumbers = true;
+  if (jobs.length > 0) noteCaller(state, command, now);
   const { isPaused, hasObjects, limiter, cancelledNext: cancelled, recalled } = state;
   const tasks = { hasTask: assignTask(state, now), hasObjects };
   const control = { isPaused, isLimited: limiter !== undefined, cancelled, recalled, ignored };
@@ -446,6 +456,7 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
     return null;
   }
   state.addedAt = now;
+  noteCaller(state, command, now);
   promoteDue(state, now);
   if (!check?.taken.length) return jobs.map((job) => add(state, job, now));
   const taken = new Set<string | null>(check.taken);

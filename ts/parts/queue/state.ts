@@ -208,8 +208,8 @@ export interface QueueState {
   recalled?: number;
   recalledEdits?: RecalledEdit[];
   drained?: DrainMark;
-  /** Whether returning jobs get new numbers. A member of 0.4.0 could not find them in the archive. */
-  renumbers?: true;
+  /** From when returning jobs get new numbers. Under 0.4.0, no process finds them in the archive. */
+  renumbersFrom?: number;
   /** How many ids of completed jobs have been removed. */
   freedIds?: number;
   limiter?: Limiter | undefined;

@@ -239,6 +239,7 @@ export class QueueStore extends QueueConnection {
       type: "add",
       jobs,
       isAgain,
+      renumbers: this.isUpgraded,
       ...(check && { check }),
     } as const;
     const result = await this.command<AddResult>(command);

@@ -228,8 +228,9 @@ function takePlace(state: QueueState, job: number, now: number): number {
   const { jobs, later, active, dead, archive, drained } = state;
   const others = jobs - later - active - dead - 1 + (archive?.counts.waiting ?? 0);
   const isDraining = drained !== undefined && job < drained.before && now < drained.until;
+  const renumbers = now >= (state.renumbersFrom ?? Number.POSITIVE_INFINITY);
   let number = job;
-  if (state.renumbers && others > 0 && job < state.next - 1 && !isDraining) {
+  if (renumbers && others > 0 && job < state.next - 1 && !isDraining) {
     const record = recordOf(state, job) as JobRecord;
     const id = customIdOf(record);
     drop(state, job);
@@ -491,7 +492,12 @@ export function drain(state: QueueState, before: number, isLast: boolean, now: n
   // A drain with a higher bound may still be running.
   const isOver = isLast && count < DRAINED_MAX && before >= drained.before;
   const until = isOver ? 0 : now + DRAIN_STEP_MS;
-  state.drained = { before: Math.max(before, drained.before), token: state.token, uncounted: 0, until };
+  state.drained = {
+    before: Math.max(before, drained.before),
+    token: state.token,
+    uncounted: 0,
+    until,
+  };
   return count + drained.uncounted;
 }
 
