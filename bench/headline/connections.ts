@@ -12,6 +12,7 @@ import { redisBank } from "../transactions/redis-bank.ts";
 import type { FollowerReads, KeyValueStore } from "./closed-loop.ts";
 import { nameOf, numberOf } from "./data.ts";
 import { RATE_LIMIT, SESSION_TTL_MS, type ServiceState, type Session } from "./http-service.ts";
+import { INDEXED_SCRIPT, openModel, ownedUseOf, parseOwnedQuota } from "./models.ts";
 import { parseQuota, QUOTA_SCRIPT, type Quotas, quotaModule, useOf } from "./quotas.ts";
 import { type DataSet, PROCESSES } from "./scenarios.ts";
 
@@ -106,12 +107,10 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
     };
   };
   const openQuotas = async (data: DataSet): Promise<Quotas> => {
-    const keyspace = await kv.openKeyspace(nameOf(data), quotaModule);
-    await waitUntilSettled(kv, nameOf(data), replicas);
-    return {
-      use: (key, note) => keyspace.command(key, useOf(note)),
-      read: (key) => keyspace.query(key, null),
-    };
+    const name = nameOf(data);
+    const quotas = await (data.model ? openModel(kv, name, data.model) : openModule(kv, name));
+    await waitUntilSettled(kv, name, replicas);
+    return quotas;
   };
   const openServiceState = async (): Promise<ServiceState> => {
     const [sessions, limiter] = await Promise.all([
@@ -129,6 +128,14 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
   const openBank = async (data: DataSet) =>
     raftKvBank(kv, nameOf(data), await open(nameOf(data), data));
   return { openStore: openStores, openQuotas, openServiceState, openBank };
+}
+
+async function openModule(kv: RaftKVFunctions, name: string): Promise<Quotas> {
+  const keyspace = await kv.openKeyspace(name, quotaModule);
+  return {
+    use: (key, note) => keyspace.command(key, useOf(note)),
+    read: (key) => keyspace.query(key, null),
+  };
 }
 
 function followerReadsOf(metrics: string): FollowerReads {
@@ -185,7 +192,20 @@ async function openRedis(packages: PackageLoader, host: string, port: number): P
       },
     };
   };
-  const openQuotas = async (): Promise<Quotas> => {
+  const openIndexed = async (): Promise<Quotas> => {
+    const script = String(await reader.script("LOAD", INDEXED_SCRIPT));
+    const keysOf = (key: string) => [`owned:${key}`, "by-owner", "by-used"];
+    return {
+      use: (key, note) =>
+        write(["evalsha", script, 3, ...keysOf(key), ...ownedUseOf(note)]) as Promise<number>,
+      read: async (key) => {
+        const text = await reader.get(`owned:${key}`);
+        return text === null ? undefined : parseOwnedQuota(text);
+      },
+    };
+  };
+  const openQuotas = async ({ model }: DataSet): Promise<Quotas> => {
+    if (model === "indexed") return openIndexed();
     const script = String(await reader.script("LOAD", QUOTA_SCRIPT));
     return {
       use: (key, note) =>

@@ -8,9 +8,9 @@ const FILL_CALLERS = 1024;
 const ZIPF_DRAWS = 2 ** 19;
 
 /** A name that is unique to the data set. */
-export function nameOf({ keys, shards, stores, hasQuotas }: DataSet): string {
+export function nameOf({ keys, shards, stores, hasQuotas, model }: DataSet): string {
   const layout = `${shards ? `-on-${shards}` : ""}${stores ? `-in-${stores}` : ""}`;
-  return `${hasQuotas ? "quotas" : "store"}-${keys}${layout}`;
+  return `${model ?? (hasQuotas ? "quotas" : "store")}-${keys}${layout}`;
 }
 
 /** The key with a popularity rank. All have equal lengths, so none is a prefix of another. */

@@ -8,7 +8,7 @@ import {
   scenarioOf,
   type Verdict,
 } from "./results.ts";
-import { CONTENDER_NAMES, CONTENDERS, type ContenderName } from "./scenarios.ts";
+import { CONTENDER_NAMES, CONTENDERS, type ContenderName, type Entrant } from "./scenarios.ts";
 
 const METRICS = {
   throughputRatio: "throughput",
@@ -47,6 +47,13 @@ export function contendersOf({ rounds }: ScenarioResult): ContenderName[] {
   return CONTENDER_NAMES.filter((name) => rounds[name] !== undefined);
 }
 
+/** The contenders and the baseline that have rounds, with their labels. */
+function entrantsOf(result: ScenarioResult): [name: Entrant, label: string][] {
+  const entrants = contendersOf(result).map((name): [Entrant, string] => [name, CONTENDERS[name]]);
+  const label = `${CONTENDERS.members}, ${scenarioOf(result).baseline?.label}`;
+  return result.rounds.baseline === undefined ? entrants : [...entrants, ["baseline", label]];
+}
+
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string[] {
   if (rows.length === 0) return [];
   const line = (cells: readonly string[]) => `| ${cells.join(" | ")} |`;
@@ -54,7 +61,7 @@ export function table(head: readonly string[], rows: readonly (readonly string[]
 }
 
 /** A contender's cells, by column title. */
-function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, string> {
+function cellsOf(result: ScenarioResult, name: Entrant): Record<string, string> {
   const of = (figure: Figure) => figureOf(result, name, figure);
   const rates = (result.rounds[name] ?? []).map(({ perSecond }) => perSecond);
   const rate = numberText(of("perSecond") ?? 0);
@@ -91,9 +98,9 @@ function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, st
 /** All figures of scenarios that have the same kind of load. */
 function detailTable(results: readonly ScenarioResult[]): string[] {
   const rows = results.flatMap((result) =>
-    contendersOf(result).map((name, at) => ({
+    entrantsOf(result).map(([name, label], at) => ({
       Workload: at === 0 ? scenarioOf(result).title : "",
-      Store: CONTENDERS[name],
+      Store: label,
       ...cellsOf(result, name),
     })),
   );
@@ -115,7 +122,8 @@ function summaryTable(results: readonly ScenarioResult[]): string[] {
 function verdictCells({ scenario, target, value, isMet }: Verdict): string[] {
   const { contender, metric, bound } = target;
   const isTime = metric === "readP99";
-  const limit = `${metric === "throughputRatio" ? "≥" : "≤"} ${bound}${isTime ? " ms" : "× Redis"}`;
+  const base = target.isToBaseline ? scenario.baseline?.label : "Redis";
+  const limit = `${metric === "throughputRatio" ? "≥" : "≤"} ${bound}${isTime ? " ms" : `× ${base}`}`;
   return [
     scenario.title,
     `${CONTENDERS[contender]}: ${METRICS[metric]} ${limit}`,
@@ -140,7 +148,7 @@ export function headlineMarkdown(results: readonly ScenarioResult[]): string[] {
 
 /** A finished scenario, for the console. */
 export function resultLines(result: ScenarioResult): string[] {
-  const rows = contendersOf(result).map((name) => {
+  const rows = entrantsOf(result).map(([name]) => {
     const cells = Object.entries(cellsOf(result, name)).filter(([, text]) => text !== "–");
     return `  ${name.padEnd(13)} ${cells.map((cell) => cell.join(" ")).join(" | ")}`;
   });

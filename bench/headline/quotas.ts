@@ -16,7 +16,7 @@ export interface Quotas {
   read(key: string): Promise<Quota | undefined>;
 }
 
-type Use = readonly [limit: number, note: string];
+export type Use = readonly [limit: number, note: string];
 
 export const quotaModule: ValuePerKey<Quota, string, Use, number, null, Quota> = {
   command(quota, size, _key, [limit, note]) {

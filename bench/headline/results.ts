@@ -1,5 +1,5 @@
 /** Headline results, their medians, and their evaluation against the targets. */
-import { type ContenderName, SCENARIOS, type Scenario, type Target } from "./scenarios.ts";
+import { type Entrant, SCENARIOS, type Scenario, type Target } from "./scenarios.ts";
 
 /** One contender's figures. Latencies are in milliseconds, and `null` means no data. */
 export interface Round {
@@ -27,7 +27,7 @@ export interface ScenarioResult {
   readonly scenario: string;
   /** The added round-trip time. */
   readonly delayMs: number;
-  readonly rounds: Partial<Record<ContenderName, readonly Round[]>>;
+  readonly rounds: Partial<Record<Entrant, readonly Round[]>>;
 }
 
 /** The results of a run so far. */
@@ -56,7 +56,7 @@ export function median(values: readonly (number | null)[]): number | null {
 /** The median of one figure over a contender's rounds. */
 export function figureOf(
   { rounds }: ScenarioResult,
-  contender: ContenderName,
+  contender: Entrant,
   figure: Figure,
 ): number | null {
   return median((rounds[contender] ?? []).map((round) => round[figure]));
@@ -65,12 +65,21 @@ export function figureOf(
 /** A contender's median divided by that of the Redis with as many copies of the data. */
 export function ratioToRedis(
   result: ScenarioResult,
-  contender: ContenderName,
+  contender: Entrant,
   figure: Figure,
 ): number | null {
-  const baseline = scenarioOf(result).contenders.includes("one-redis") ? "one-redis" : "redis";
-  const [own, redis] = [figureOf(result, contender, figure), figureOf(result, baseline, figure)];
-  return own === null || redis === null || redis === 0 ? null : own / redis;
+  const redis = scenarioOf(result).contenders.includes("one-redis") ? "one-redis" : "redis";
+  return ratioOf(result, contender, redis, figure);
+}
+
+function ratioOf(
+  result: ScenarioResult,
+  one: Entrant,
+  other: Entrant,
+  figure: Figure,
+): number | null {
+  const [own, base] = [figureOf(result, one, figure), figureOf(result, other, figure)];
+  return own === null || base === null || base === 0 ? null : own / base;
 }
 
 export function scenarioOf({ scenario }: ScenarioResult): Scenario {
@@ -88,10 +97,11 @@ export function evaluateTargets(results: readonly ScenarioResult[]): Verdict[] {
       return scenario.targets.map((target) => {
         const { contender, metric, bound } = target;
         const isMinimum = metric === "throughputRatio";
-        const value =
-          metric === "readP99"
-            ? figureOf(result, contender, metric)
-            : ratioToRedis(result, contender, isMinimum ? "perSecond" : "p50");
+        const figure = isMinimum ? "perSecond" : "p50";
+        const ratio = target.isToBaseline
+          ? ratioOf(result, contender, "baseline", figure)
+          : ratioToRedis(result, contender, figure);
+        const value = metric === "readP99" ? figureOf(result, contender, metric) : ratio;
         const isMet = value !== null && (isMinimum ? value >= bound : value <= bound);
         return { scenario, target, value, isMet };
       });

@@ -12,6 +12,7 @@ import type { Round } from "./results.ts";
 import {
   type ContenderName,
   type DataSet,
+  type Entrant,
   type Scenario,
   SMALL_DATA,
   type StoreLoad,
@@ -174,20 +175,29 @@ export async function measureScenario(
   timing: Timing,
   { onPrepare, onRound, onFailure }: Observer,
 ): Promise<Record<string, Round[]>> {
-  const { load } = scenario;
-  const data = capped(scenario.data, timing.keysMax);
+  const { load, baseline } = scenario;
   const seconds = timing.seconds * (load.kind === "http" ? HTTP_ROUND_FACTOR : 1);
-  const entries = new Map<Deployment, { load: Load; rounds: Round[] }>();
+  const entries = new Map<
+    Entrant,
+    { deployment: Deployment; data: DataSet; run: Load; rounds: Round[] }
+  >();
+  const fail = (deployment: Deployment, error: unknown) => {
+    for (const [name, entry] of entries) if (entry.deployment === deployment) entries.delete(name);
+    return onFailure(deployment, error);
+  };
   for (const deployment of deployments) {
+    const sets: [Entrant, DataSet][] = [[deployment.name, scenario.data]];
+    if (baseline && deployment.name === "members") sets.push(["baseline", baseline.data]);
     try {
       onPrepare(deployment);
-      await deployment.use(data);
-      entries.set(deployment, {
-        load: await prepareLoad(deployment, scenario, timing),
-        rounds: [],
-      });
+      for (const [name, whole] of sets) {
+        const data = capped(whole, timing.keysMax);
+        await deployment.use(data);
+        const run = await prepareLoad(deployment, scenario, timing);
+        entries.set(name, { deployment, data, run, rounds: [] });
+      }
     } catch (error) {
-      await onFailure(deployment, error);
+      await fail(deployment, error);
     }
   }
   for (let round = 0; round < timing.rounds && entries.size > 0; round++) {
@@ -195,17 +205,18 @@ export async function measureScenario(
     // The order rotates, so that no contender is always first.
     const order = [...entries];
     order.push(...order.splice(0, round % order.length));
-    for (const [deployment, { load: run, rounds }] of order) {
+    for (const [name, { deployment, data, run, rounds }] of order) {
+      if (!entries.has(name)) continue;
       try {
+        await deployment.use(data);
         if (load.kind === "store") await refill(deployment, load, timing);
         rounds.push(await measureRound(deployment, run, { ...timing, seconds }));
         await checkFreshness(deployment.applications, data);
         if (data.hasQuotas) await audit(deployment, data);
       } catch (error) {
-        entries.delete(deployment);
-        await onFailure(deployment, error);
+        await fail(deployment, error);
       }
     }
   }
-  return Object.fromEntries([...entries].map(([{ name }, { rounds }]) => [name, rounds]));
+  return Object.fromEntries([...entries].map(([name, { rounds }]) => [name, rounds]));
 }

@@ -11,7 +11,12 @@ export interface DataSet {
   readonly stores?: number;
   /** Whether the values are quotas, and each write is the application's own command. */
   readonly hasQuotas?: boolean;
+  /** The model that holds the quotas, instead of a `ValuePerKey` module. */
+  readonly model?: ModelKind;
 }
+
+/** The keyspaces of `models.ts`. */
+export type ModelKind = "quota" | "unindexed" | "indexed" | "key-pages" | "index-pages";
 
 export const SMALL_DATA: DataSet = { keys: 10_000 };
 const LARGE_DATA: DataSet = { keys: 3_000_000 };
@@ -61,6 +66,8 @@ export interface Target {
   readonly contender: ContenderName;
   /** The two ratios are relative to the scenario's Redis, and `readP99` is in milliseconds. */
   readonly metric: "throughputRatio" | "latencyRatio" | "readP99";
+  /** Makes a ratio relative to the scenario's baseline instead. */
+  readonly isToBaseline?: boolean;
   /** The minimum for throughput, and the maximum for latency. */
   readonly bound: number;
 }
@@ -74,7 +81,12 @@ export interface Scenario {
   readonly load: StoreLoad | ArrivalLoad | HttpLoad;
   readonly contenders: readonly ContenderName[];
   readonly targets: readonly Target[];
+  /** Other data on which the members run the same load, in alternating rounds. */
+  readonly baseline?: { readonly label: string; readonly data: DataSet };
 }
+
+/** What a scenario has rounds for. */
+export type Entrant = ContenderName | "baseline";
 
 function throughput(contender: ContenderName, bound: number): Target {
   return { contender, metric: "throughputRatio", bound };
@@ -139,6 +151,35 @@ function ownCommand(name: string, keys: number, ...targets: Target[]): Scenario 
     contenders: ["members", "redis"],
   };
 }
+
+function modelData(model: ModelKind): DataSet {
+  return { ...SMALL_DATA, hasQuotas: true, model };
+}
+
+const MODEL_SCENARIOS: readonly Scenario[] = [
+  {
+    ...ownCommand("model", SMALL_DATA.keys, { ...throughput("members", 0.95), isToBaseline: true }),
+    title: "A model's command, 32 callers per process",
+    data: modelData("quota"),
+    baseline: { label: "`ValuePerKey`", data: { ...SMALL_DATA, hasQuotas: true } },
+    contenders: ["members"],
+  },
+  {
+    ...ownCommand("indexed", SMALL_DATA.keys),
+    title: "A command that changes two indexes or sorted sets, 32 callers per process",
+    data: modelData("indexed"),
+    baseline: { label: "unindexed", data: modelData("unindexed") },
+    targets: [{ ...throughput("members", 0.6), isToBaseline: true }, throughput("members", 2)],
+  },
+  {
+    ...mix("index-page", 100, 1, { ...latency("members", 1.5), isToBaseline: true }),
+    title: "A page of 50 from an index, 1 caller per process",
+    group: "further",
+    data: modelData("index-pages"),
+    baseline: { label: "by key", data: modelData("key-pages") },
+    contenders: ["members"],
+  },
+];
 
 function fixedShards(shards: number, ...targets: Target[]): Scenario {
   const writes = mix(`shards${shards}`, 0, 32, ...targets);
@@ -217,6 +258,7 @@ export const SCENARIOS: readonly Scenario[] = [
     targets: [latency("members", 1), latency("clients", 1.1)],
   },
   ownCommand("command", SMALL_DATA.keys, throughput("members", 2)),
+  ...MODEL_SCENARIOS,
   {
     ...mix("stores8", 0, 32, throughput("members", 0.9)),
     title: "Writes, 32 callers per process, eight stores",

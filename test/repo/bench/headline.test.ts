@@ -187,6 +187,18 @@ test("shared processes are compared with one Redis", () => {
   ]);
 });
 
+test("a scenario with a baseline is compared with it, and also with Redis", () => {
+  const entrants = {
+    members: rounds({ perSecond: 150 }),
+    baseline: rounds({ perSecond: 200 }),
+    redis: rounds({}),
+  };
+  const text = headlineMarkdown([{ scenario: "indexed", delayMs: 0, rounds: entrants }]).join("\n");
+  expect(text).toContain("throughput ≥ 0.6× unindexed | 0.75× | met |");
+  expect(text).toContain("throughput ≥ 2× Redis | 1.50× | **missed** |");
+  expect(text).toContain("| raft-kv members, unindexed | 200 |");
+});
+
 test("the report states each verdict, and its tables and plot are well formed", () => {
   const text = headlineMarkdown(RESULTS).join("\n");
   expect(text).toContain("throughput ≥ 0.9× Redis | 0.90× | met |");
