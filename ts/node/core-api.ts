@@ -83,13 +83,16 @@ export {
   type RetOf,
 } from "../config/options/define-value.ts";
 export type { IndexListOptions, IndexRangeOptions } from "../config/options/index-options.ts";
+export type * from "../config/options/index-types.ts";
 export type { HookOrOptions, KeyspaceOptions } from "../config/options/keyspace-options.ts";
 export type {
+  BulkCommandOptions,
   ClearOptions,
   KeyRangeOptions,
   ListEntry,
   ListOptions,
   ListPage,
+  PrefixOf,
 } from "../config/options/list-options.ts";
 export type { Logger, LogLevel } from "../config/options/logger.ts";
 export type { NodeOptions, NodeSettings } from "../config/options/node-options.ts";
@@ -111,6 +114,7 @@ export type {
 export { connect, type RaftKVClient } from "./api/client.ts";
 export type { Keyspace } from "./api/keyspace.ts";
 export type { KeyspaceIndex } from "./api/keyspace-index.ts";
+export type * from "./api/keyspace-types.ts";
 export type { RaftKVNode } from "./api/node.ts";
 export type {
   RaftFleetFunctions,

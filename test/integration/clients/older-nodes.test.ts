@@ -62,6 +62,18 @@ it("members and clients cannot enable a level while an older node is in the clus
   }
 });
 
+it("a bulk command with a prefix is refused while a leader could ignore the prefix", async () => {
+  const { member, seeds } = await startMembers(1);
+  await joinAsOlder(seeds[0]!);
+  const counts = await member.kv.openKeyspace("tenants", counterModule, { policy: ONE_SHARD });
+  await counts.command(["a", 1], "add");
+  await expect(counts.commandOnAllKeys("add", { prefix: ["a"] })).rejects.toMatchObject({
+    code: "UPGRADE_REQUIRED",
+    outcome: "not applied",
+  });
+  expect(await counts.commandOnAllKeys("add")).toBe(1);
+});
+
 it("an application starts during a rolling upgrade", async () => {
   const { member, seeds } = await startMembers(1);
   await joinAsOlder(seeds[0]!);

@@ -3,6 +3,7 @@ import { isPromise } from "node:util/types";
 import type { Key } from "../../base/codec/key.ts";
 import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import { validateInput } from "../../base/validation.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
 import type { CommandContext, ValuePerKey } from "../../shard/module/module.ts";
@@ -17,6 +18,7 @@ import {
   type RetOf,
   readDefinition,
 } from "./define-value.ts";
+import type { AnyIndexTerms, FieldOf, IndexTerms } from "./index-types.ts";
 
 /** The last argument of a model's query. It is valid only during the call. */
 export interface ModelQueryContext<K = Key>
@@ -92,7 +94,7 @@ export type ModelFunctions<Functions, IsQuery = false> = {
 };
 
 /** The module that `defineModel` returns. */
-export type Model<Value, K, Commands, Queries> = ValuePerKey<
+export type Model<Value, K, Commands, Queries, Indexes = AnyIndexTerms> = ValuePerKey<
   Value,
   K,
   CallOf<Commands>,
@@ -100,17 +102,17 @@ export type Model<Value, K, Commands, Queries> = ValuePerKey<
   CallOf<Queries>,
   RetOf<Queries[keyof Queries]>
 > &
-  CalledAs<NamedCalls<K, Commands, Queries>>;
+  CalledAs<NamedCalls<K, Commands, Queries, Indexes, K>>;
 
 /** The argument of `defineModel`. */
-export interface ModelDefinition<Value, K, Commands, Queries, Stored>
+export interface ModelDefinition<Value, K, Commands, Queries, Stored, Indexes>
   extends ModuleOptions<NoInfer<Value>, NoInfer<K>> {
   /** The value that a command on a missing key starts from. It must be an object, and is copied. */
   readonly initial: (key: K) => Value;
   /**
    * Converts a stored value to the current shape, before any other function receives it. It must
    * return a current value as it is, and must not modify its argument. The next command stores
-   * the result.
+   * the result. Hooks and watches receive stored values, typed as this function's parameter.
    */
   readonly upgrade?: (stored: Stored) => NoInfer<Value>;
   /** Functions that change the value in place. If one throws, its changes are discarded. */
@@ -126,8 +128,8 @@ export interface ModelDefinition<Value, K, Commands, Queries, Stored>
     >;
   /** Changes the value in place when an alarm is due. See `ValuePerKey.alarm`. */
   readonly alarm?: NoInfer<(value: Value, name: string, context: ModelContext<K>) => void>;
-  /** Secondary indexes by name: a list of fields, or `{ fields, unique }`. */
-  readonly indexes?: Readonly<Record<string, unknown>>;
+  /** Indexes by name: a list of fields, or `{ fields, unique }`. They read the stored values. */
+  readonly indexes?: Indexes;
 }
 
 /**
@@ -157,9 +159,16 @@ export function defineModel<
   Commands = unknown,
   Queries = unknown,
   Stored = DeepReadonly<Value>,
+  const Indexes extends IndexDeclarations<FieldOf<Value>> = Record<never, never>,
 >(
-  model: ModelDefinition<Value, K, Commands, Queries, Stored>,
-): Model<Value, K, ModelFunctions<Commands>, ModelFunctions<Queries, true>> {
+  model: ModelDefinition<Value, K, Commands, Queries, Stored, Indexes>,
+): Model<
+  [Stored] extends [DeepReadonly<Value>] ? Value : Value | Stored,
+  K,
+  ModelFunctions<Commands>,
+  ModelFunctions<Queries, true>,
+  IndexTerms<Value, Indexes>
+> {
   return validateInput("INVALID_MODULE", "The model", () => {
     const definition = readDefinition("defineModel", model, ["initial", "upgrade"], {});
     const { commands, queries, callbacks } = definition;

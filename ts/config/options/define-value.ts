@@ -2,7 +2,9 @@
  * Modules built from named functions. A call is `{ add: 5 }`, or `"reset"` without an argument.
  * That encoding is stored in logs and must not change.
  */
+import type { Key as AnyKey } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import { describeInput, isRecord, noSuchName, validateInput } from "../../base/validation.ts";
 import type {
   CommandContext,
@@ -11,6 +13,7 @@ import type {
   ValuePerKey,
 } from "../../shard/module/module.ts";
 import type { CallOptions, CommandOptions } from "./call-options.ts";
+import type { AnyIndexTerms, FieldOf, IndexTerms } from "./index-types.ts";
 import type { ListEntry, ListOptions, ListPage } from "./list-options.ts";
 import type { WaitOptions } from "./wait-options.ts";
 
@@ -76,10 +79,10 @@ export type ExactCall<Key, Functions, Missing, Options = CallOptions> = {
   : never;
 
 /** A keyspace's `list`, with one overload per named query. */
-export type ExactList<Key, Queries> = {
+export type ExactList<Key, Queries, Selected = AnyKey> = {
   [Name in keyof Queries]: (
     list: (
-      options: ListOptions & { readonly query: NamedCall<Name, Queries[Name]> },
+      options: ListOptions<Selected> & { readonly query: NamedCall<Name, Queries[Name]> },
     ) => Promise<ListPage<Key, RetOf<Queries[Name]>>>,
   ) => void;
 }[keyof Queries] extends (list: infer Each) => void
@@ -87,10 +90,10 @@ export type ExactList<Key, Queries> = {
   : never;
 
 /** A keyspace's `entries`, with one overload per named query. */
-export type ExactEntries<Key, Queries> = {
+export type ExactEntries<Key, Queries, Selected = AnyKey> = {
   [Name in keyof Queries]: (
     entries: (
-      options: ListOptions & { readonly query: NamedCall<Name, Queries[Name]> },
+      options: ListOptions<Selected> & { readonly query: NamedCall<Name, Queries[Name]> },
     ) => AsyncGenerator<ListEntry<Key, RetOf<Queries[Name]>>, void, undefined>,
   ) => void;
 }[keyof Queries] extends (entries: infer Each) => void
@@ -119,11 +122,17 @@ export type MethodsOf<Functions, Missing, Options> = {
 };
 
 /** The methods that a module with named functions adds to its keyspace, or types more exactly. */
-export interface NamedCalls<Key, Commands, Queries> {
+export interface NamedCalls<Key, Commands, Queries, Indexes = AnyIndexTerms, Selected = AnyKey> {
   readonly command: ExactCall<Key, Commands, never, CommandOptions>;
   readonly query: ExactCall<Key, Queries, undefined>;
-  readonly list: ExactList<Key, Queries>;
-  readonly entries: ExactEntries<Key, Queries>;
+  readonly list: ExactList<Key, Queries, Selected>;
+  readonly entries: ExactEntries<Key, Queries, Selected>;
+  /** See `Keyspace.queryMany`. */
+  queryMany<const Call extends CallOf<Queries>>(
+    keys: readonly Key[],
+    arg: Call,
+    options?: CallOptions,
+  ): Promise<(ResultOf<Queries, Call> | undefined)[]>;
   /** See `Keyspace.waitFor`. */
   waitFor<const Call extends CallOf<Queries>>(
     key: Key,
@@ -146,6 +155,8 @@ export interface NamedCalls<Key, Commands, Queries> {
   ): MethodsOf<Commands, never, CommandOptions> & MethodsOf<Queries, undefined, CallOptions>;
   /** Types the results of calls in transactions. It never exists at run time. */
   readonly "~functions"?: { readonly command: Commands; readonly query: Queries };
+  /** Types prefixes, ranges and indexes. It never exists at run time. */
+  readonly "~selectors"?: { readonly key: Selected; readonly indexes: Indexes };
 }
 
 /** The options that `defineValue` and `defineModel` pass on to the module as they are. */
@@ -183,12 +194,20 @@ export interface CalledAs<Calls> {
  * });
  * ```
  */
-export function defineValue<Value, Key, Commands, Queries>(
+export function defineValue<
+  Value,
+  Key,
+  Commands,
+  Queries,
+  const Indexes extends IndexDeclarations<FieldOf<Value>> = Record<never, never>,
+>(
   functions: ModuleOptions<Value, Key> & {
     readonly commands: Commands & Readonly<Record<string, CommandFunction<Value, Key>>>;
     readonly queries: Queries & Readonly<Record<string, QueryFunction<Value, Key>>>;
     /** The alarm handler. See `ValuePerKey.alarm`. */
     readonly alarm?: NonNullable<ValuePerKey<Value, Key>["alarm"]>;
+    /** See `ValuePerKey.indexes`. */
+    readonly indexes?: Indexes;
   },
 ): ValuePerKey<
   Value,
@@ -198,7 +217,7 @@ export function defineValue<Value, Key, Commands, Queries>(
   CallOf<Queries>,
   RetOf<Queries[keyof Queries]>
 > &
-  CalledAs<NamedCalls<Key, Commands, Queries>> {
+  CalledAs<NamedCalls<Key, Commands, Queries, IndexTerms<Value, Indexes>>> {
   return validateInput(
     "INVALID_MODULE",
     "The module",

@@ -6,9 +6,11 @@ import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { LIST_ENTRIES_MAX, ORDERED_KEY_BYTES_MAX } from "../../base/limits.ts";
 import {
+  checkNames,
   checkOptions,
   invalidOption,
   isPlainObject,
+  isRecord,
   noSuchName,
   optionError,
   validateInput,
@@ -19,31 +21,49 @@ import { EVERY_KEY, type KeyBounds } from "../../shard/protocol/requests.ts";
 import { CALL_OPTION_NAMES, type CallOptions, resolveCallOptions } from "./call-options.ts";
 import { type IndexSelector, selectEntries } from "./index-options.ts";
 
+/** The prefixes of keys of type `K`. Those of a tuple are its shorter beginnings. */
+export type PrefixOf<K> = unknown extends K
+  ? string | Uint8Array | readonly Key[]
+  : K extends string
+    ? string
+    : K extends Uint8Array
+      ? Uint8Array
+      : K extends readonly [...infer Start, unknown]
+        ? Readonly<Start> | PrefixOf<Start>
+        : K extends readonly []
+          ? never
+          : K extends readonly unknown[]
+            ? readonly K[number][]
+            : never;
+
 /** Selects keys by their order. All given conditions apply. */
-export interface KeyRangeOptions extends CallOptions {
+export interface KeyRangeOptions<K = Key> extends CallOptions {
   /**
    * An array selects the longer array keys that start with its elements. A string or `Uint8Array`
    * selects the keys of that type that start with it.
    */
-  readonly prefix?: string | Uint8Array | readonly Key[] | undefined;
+  readonly prefix?: PrefixOf<K> | undefined;
   /** The lowest key, inclusive. */
-  readonly start?: Key | undefined;
+  readonly start?: K | PrefixOf<K> | undefined;
   /** The upper bound, exclusive. */
-  readonly end?: Key | undefined;
+  readonly end?: K | PrefixOf<K> | undefined;
 }
 
 /** Selects the keys to delete. A selector is either given a value or left out. */
-export interface ClearOptions extends Omit<CallOptions, "consistency"> {
+export interface ClearOptions<K = Key> extends Omit<CallOptions, "consistency"> {
   /** As in a listing, but not empty. */
-  readonly prefix?: string | Uint8Array | readonly Key[];
+  readonly prefix?: PrefixOf<K>;
   /** The lowest key, inclusive. */
-  readonly start?: Key;
+  readonly start?: K | PrefixOf<K>;
   /** The upper bound, exclusive. */
-  readonly end?: Key;
+  readonly end?: K | PrefixOf<K>;
 }
 
+/** Selects the keys of `commandOnAllKeys`, by the rules of `clear`. */
+export interface BulkCommandOptions<K = Key> extends ClearOptions<K>, CallOptions {}
+
 /** Selects the keys of an ordered listing, and its pages. */
-export interface ListOptions extends KeyRangeOptions {
+export interface ListOptions<K = Key> extends KeyRangeOptions<K> {
   /** Lists from the highest key to the lowest. Default false. */
   readonly reverse?: boolean | undefined;
   /** For `list`, the page size: 1 to 1,000, default 100. For `entries`, the total: default all. */
@@ -76,7 +96,7 @@ export interface ListPlan extends SelectionPlan {
   readonly scope: string;
 }
 
-/** Validated options of `count` or `clear`. */
+/** Validated options of `count`, `clear` or `commandOnAllKeys`. */
 export interface SelectionPlan extends KeyBounds {
   /** Set if the bounds select the entries of a declared index. */
   readonly index?: IndexSelector;
@@ -146,13 +166,34 @@ export function checkClearArguments(args: ArrayLike<unknown>): SelectionPlan {
       if (!CLEAR_NAMES.includes(name)) throw optionError(noSuchName("option", name, CLEAR_NAMES));
       given[name] = options[name];
     }
-    for (const name of SELECTORS.filter((it) => it in options)) {
-      given[name] = options[name];
-      if (given[name] === undefined) throw optionError(`The ${name} is undefined. ${remedy}.`);
-    }
-    if (Object(given.prefix).length === 0) throw optionError(`The prefix is empty. ${remedy}.`);
-    return planSelection(given);
+    return planSelection({ ...given, ...selectorsOf(options, remedy) });
   });
+}
+
+/**
+ * @internal Validates the options of `commandOnAllKeys`, whose selectors are as strict as those of
+ * `clear`. @throws `INVALID_OPTION` or `INVALID_KEY`
+ */
+export function checkBulkOptions(options: BulkCommandOptions | undefined): SelectionPlan {
+  return validateInput("INVALID_OPTION", "The options of a call", () => {
+    if (!isRecord(options)) return { ...EVERY_KEY, call: resolveCallOptions(options) };
+    const call = Object.fromEntries(["id", ...CALL_OPTION_NAMES].map((it) => [it, options[it]]));
+    const remedy = "To run the command on every key, leave it out";
+    const plan = planSelection({ ...call, ...selectorsOf(options, remedy) });
+    checkNames("call option", options, COUNT_NAMES);
+    return plan;
+  });
+}
+
+/** Reads the selectors of a write, and rejects those that would select every key by mistake. */
+function selectorsOf(options: Readonly<Record<string, unknown>>, remedy: string): KeyRangeOptions {
+  const given: Record<string, unknown> = {};
+  for (const name of SELECTORS.filter((it) => it in options)) {
+    given[name] = options[name];
+    if (given[name] === undefined) throw optionError(`The ${name} is undefined. ${remedy}.`);
+  }
+  if (Object(given.prefix).length === 0) throw optionError(`The prefix is empty. ${remedy}.`);
+  return given;
 }
 
 function planSelection(

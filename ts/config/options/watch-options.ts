@@ -4,14 +4,14 @@ import { Writer } from "../../base/codec/writer.ts";
 import { checkOptions, invalidOption, optionError, validateInput } from "../../base/validation.ts";
 import { decodeToken } from "../../calls/watch/token.ts";
 import type { WatchPlan } from "../../calls/watch/watch.ts";
-import { boundsOfPrefix } from "./list-options.ts";
+import { boundsOfPrefix, type PrefixOf } from "./list-options.ts";
 
 /** Options of `Keyspace.watch`. */
-export interface WatchOptions<K = unknown> {
+export interface WatchOptions<K = unknown, Selected = Key> {
   /** Watches only these keys. Default: all keys. */
   readonly keys?: readonly K[] | undefined;
   /** Watches only the keys with this prefix, as a listing selects them. It needs no index. */
-  readonly prefix?: string | Uint8Array | readonly Key[] | undefined;
+  readonly prefix?: PrefixOf<Selected> | undefined;
   /** Yields each existing value as a change first. Default false. */
   readonly present?: boolean | undefined;
   /** The `token` of an earlier watch. Resumes after the last change that it delivered. */

@@ -3,10 +3,11 @@
 import type { ShardInformation } from "../../admin/types.ts";
 import { copyKey, type Key } from "../../base/codec/key.ts";
 import { copyValue } from "../../base/codec/value.ts";
+import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { LIST_ENTRIES_MAX } from "../../base/limits.ts";
-import { checkArguments } from "../../base/validation.ts";
+import { checkArguments, invalidOption } from "../../base/validation.ts";
 import {
   asError,
   type CallSettings,
@@ -33,7 +34,9 @@ import {
 } from "../../config/options/call-options.ts";
 import { checkKeyspaceName } from "../../config/options/checks.ts";
 import {
+  type BulkCommandOptions,
   type ClearOptions,
+  checkBulkOptions,
   checkClearArguments,
   checkCountOptions,
   checkListOptions,
@@ -62,13 +65,20 @@ import type { NodeLifecycle } from "../lifecycle.ts";
 import { type CallTrace, type CallTraces, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts, holdWrites } from "../wiring/feed-ports.ts";
 import { KeyspaceIndex } from "./keyspace-index.ts";
+import type { IndexesOf, IndexOf, SelectedKey } from "./keyspace-types.ts";
 
 /** The node or client that the API acts on. */
 export type NodeOrClient = NodeLifecycle | ClientConnection;
 
 const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
 
-/** A handle to a keyspace, typed by its module. Obtain one from `RaftKV.openKeyspace`. */
+/** Concurrent reads of one `queryMany`, so that a long list does not overload the node. */
+const READS_IN_FLIGHT_MAX = 256;
+
+/**
+ * A handle to a keyspace, typed by its module. Obtain one from `RaftKV.openKeyspace`, and name its
+ * type with `KeyspaceOf`.
+ */
 export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   /** The keyspace's name. */
   readonly name: string;
@@ -126,6 +136,40 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     } catch (error) {
       return this.endpoint.refuseQuery(error);
     }
+  }
+
+  /**
+   * Runs one query on several keys. Each is read separately, so the result is not a snapshot.
+   *
+   * @param keys - The keys to read.
+   * @param arg - The argument for the module's `query`.
+   * @param options - As for `query`. The timeout applies to each read.
+   * @returns The results in the order of `keys`, with `undefined` for missing keys.
+   * @throws `INVALID_OPTION` if `keys` is not an array; otherwise as `query`.
+   */
+  async queryMany(
+    keys: readonly K[],
+    arg: Query,
+    options?: CallOptions,
+  ): Promise<(QueryRet | undefined)[]> {
+    try {
+      if (!Array.isArray(keys)) throw invalidOption("The list of keys", keys, "an array");
+      resolveCallOptions(options);
+    } catch (error) {
+      return refuse(error);
+    }
+    // The first batch is read at once. The caller may change its input before the others are.
+    const wanted = keys.map((key, at) => (at < READS_IN_FLIGHT_MAX ? key : copyOptions(key)));
+    const [argument, call] =
+      wanted.length > READS_IN_FLIGHT_MAX ? [copyValue(arg), copyOptions(options)] : [arg, options];
+    const answers: (QueryRet | undefined)[] = [];
+    for (let at = 0; at < wanted.length; at += READS_IN_FLIGHT_MAX) {
+      const batch = wanted.slice(at, at + READS_IN_FLIGHT_MAX);
+      answers.push(
+        ...(await Promise.all(Array.from(batch, (key) => this.query(key, argument, call)))),
+      );
+    }
+    return answers;
   }
 
   /**
@@ -361,9 +405,13 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * const { entries, cursor } = await counters.list({ prefix: "sales:", query: "total" });
    * ```
    */
-  list(options?: ListOptions & { readonly query?: undefined }): Promise<ListPage<K, undefined>>;
-  list(options: ListOptions & { readonly query: Query }): Promise<ListPage<K, QueryRet>>;
-  async list(options: ListOptions = {}): Promise<ListPage<unknown, unknown>> {
+  list(
+    options?: ListOptions<SelectedKey<this>> & { readonly query?: undefined },
+  ): Promise<ListPage<K, undefined>>;
+  list(
+    options: ListOptions<SelectedKey<this>> & { readonly query: Query },
+  ): Promise<ListPage<K, QueryRet>>;
+  async list(options: object = {}): Promise<ListPage<unknown, unknown>> {
     try {
       const plan = checkListOptions(this.name, options, "page");
       const { entries, resume } = await this.readPage(plan);
@@ -387,12 +435,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * ```
    */
   entries(
-    options?: ListOptions & { readonly query?: undefined },
+    options?: ListOptions<SelectedKey<this>> & { readonly query?: undefined },
   ): AsyncGenerator<ListEntry<K, undefined>, void, undefined>;
   entries(
-    options: ListOptions & { readonly query: Query },
+    options: ListOptions<SelectedKey<this>> & { readonly query: Query },
   ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
-  entries(options: ListOptions = {}): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+  entries(options: object = {}): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
     return this.iterate(() => checkListOptions(this.name, options, "iteration"));
   }
 
@@ -402,7 +450,10 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * @param name - The index's name. If there is no such index, the handle's methods reject.
    * @returns The handle, with `list`, `entries` and `count`.
    */
-  index(name: string): KeyspaceIndex<K, Query, QueryRet> {
+  index<Name extends keyof IndexesOf<this> & string>(
+    name: Name,
+  ): IndexOf<this, K, Query, QueryRet, IndexesOf<this>[Name]>;
+  index(name: string): unknown {
     return new KeyspaceIndex(name, {
       keyspace: this.name,
       page: (plan) => this.readPage(plan),
@@ -470,11 +521,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * @returns The number of keys.
    * @throws `NOT_ORDERED`, or as `list`.
    */
-  async count(options: KeyRangeOptions = {}): Promise<number> {
+  async count(options: KeyRangeOptions<SelectedKey<this>> = {}): Promise<number> {
     try {
       const remedy = "Pass the prefix and the options as one object.";
       checkArguments(arguments, { usage: "count(options)", count: 1, remedy });
-      return await this.select("count", checkCountOptions(options));
+      return await this.select("count", checkCountOptions(options as object));
     } catch (error) {
       return refuse(error);
     }
@@ -494,7 +545,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * @throws `NOT_ORDERED`, or as `command`. If `outcome` is `"unknown"`, some
    *   keys may have been deleted; call it again to finish.
    */
-  clear(options?: ClearOptions): Promise<number>;
+  clear(options?: ClearOptions<SelectedKey<this>>): Promise<number>;
   clear(...args: unknown[]): Promise<number> {
     try {
       return this.beforeClose(this.select("clear", checkClearArguments(args)));
@@ -539,7 +590,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * }
    * ```
    */
-  watch<Watched = Value>(options: WatchOptions<K> = {}): Watch<K, Watched> {
+  watch<Watched = Value>(options: WatchOptions<K, SelectedKey<this>> = {}): Watch<K, Watched> {
     const plan = checkWatchOptions(options, this.name);
     try {
       this.findIfKnown();
@@ -578,25 +629,29 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * to finish.
    *
    * @param arg - The argument for the module's `command`.
-   * @param options - Timeout, retries and abort signal.
+   * @param options - The prefix or range (default: all keys), timeout, retries and abort signal.
+   *   Unless the keyspace is ordered, finding the selected keys scans all of them.
    * @returns The number of keys whose value, expiry time or alarms changed.
+   * @throws `INVALID_OPTION` if a selector is `undefined`, empty or misspelt.
+   * @throws `UPGRADE_REQUIRED` for a selector while a member runs 0.4.0.
    * @throws `COMMAND_FAILED` with `changed`, `failed` and `failures` if it failed on any key.
    * @throws As `RaftKV.command`. If `outcome` is `"unknown"`, some keys may have been updated.
    */
-  commandOnAllKeys(arg: Command, options?: CallOptions): Promise<number> {
+  commandOnAllKeys(arg: Command, options?: BulkCommandOptions<SelectedKey<this>>): Promise<number> {
     return this.beforeClose(
-      this.traceWrite("commandOnAllKeys", () => this.sendToAll(arg, options)),
+      this.traceWrite("commandOnAllKeys", () => this.sendToAll(arg, options as object)),
     );
   }
 
-  private async sendToAll(arg: Command, options: CallOptions | undefined): Promise<number> {
+  private async sendToAll(arg: Command, options: BulkCommandOptions | undefined): Promise<number> {
     const argument = copyValue(arg);
-    const call = resolveCallOptions(options);
+    const plan = checkBulkOptions(options);
+    const { call } = plan;
     await this.afterEarlierCalls(call);
     const service = await this.endpoint.access();
     const local = this.findIfKnown() ?? (await this.findWithShards(call));
     local.checks?.commands.check(argument);
-    return service.commandOnKeyspace(this.name, argument, call);
+    return service.commandOnKeyspace(this.name, argument, plan);
   }
 
   /**

@@ -11,6 +11,7 @@ import { describeKey } from "../../shard/module/describe.ts";
 import {
   type BulkCounts,
   type ClearCommand,
+  type KeyBounds,
   type ShardCommand,
   type ShardReply,
   shardCommand,
@@ -26,6 +27,12 @@ export const BULK_SHARDS_PER_NODE = 2;
 /** Poll interval while the hook backlog is full. */
 const HOOK_POLL_MS = 20;
 
+/** A command's argument, and the keys to run it on if not all. */
+interface BulkWork {
+  readonly argument: unknown;
+  readonly bounds?: KeyBounds | undefined;
+}
+
 /**
  * Runs a command exactly once on each key that exists throughout, even during splits and merges. It
  * walks the hash space in steps, and routes each step to the current owner.
@@ -40,14 +47,14 @@ export class BulkCommands {
   }
 
   /** Runs the command on a whole keyspace, a few shards at a time. Returns the keys changed. */
-  async command(keyspace: KeyspaceEntry, argument: unknown, call: CallSettings): Promise<number> {
+  async command(keyspace: KeyspaceEntry, work: BulkWork, call: CallSettings): Promise<number> {
     const total = new BulkTotal();
     const left = [...keyspace.shards];
     const failed: RaftKVError[] = [];
     const begin = (count: number): Promise<unknown> =>
       Promise.all(
         left.splice(0, count).map((shard) =>
-          this.walk(keyspace, shard, argument, call, total).then(
+          this.walk(keyspace, shard, work, call, total).then(
             () => begin(1),
             (error) => {
               failed.push(asError(error));
@@ -69,18 +76,18 @@ export class BulkCommands {
   async commandWithin(
     keyspace: KeyspaceEntry,
     range: HashRange,
-    argument: unknown,
+    work: BulkWork,
     call: CallSettings,
   ): Promise<number> {
     const total = new BulkTotal();
-    await this.walk(keyspace, range, argument, call, total);
+    await this.walk(keyspace, range, work, call, total);
     return total.conclude(keyspace.name);
   }
 
   private async walk(
     keyspace: KeyspaceEntry,
     { start, end }: HashRange,
-    argument: unknown,
+    work: BulkWork,
     call: CallSettings,
     total: BulkTotal,
   ): Promise<void> {
@@ -89,7 +96,7 @@ export class BulkCommands {
     // would leave the work half done.
     let { timeout } = call;
     for (let from = start; from < end; ) {
-      const command = shardCommand.allWithin(argument, { start: from, end });
+      const command = { ...shardCommand.allWithin(work.argument, { start: from, end }), ...work };
       const begun = performance.now();
       try {
         const reply = (await this.send(keyspace, from, command, {

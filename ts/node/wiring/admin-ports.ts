@@ -35,6 +35,7 @@ import type {
   ShardReply,
   ValueReply,
 } from "../../shard/protocol/requests.ts";
+import { EVERY_KEY } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
@@ -251,7 +252,10 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   async commandOnAllKeys(keyspace: string, argument: unknown): Promise<void> {
-    await (await this.service()).commandOnKeyspace(keyspace, argument, SHARD_COMMAND_CALL);
+    await (await this.service()).commandOnKeyspace(keyspace, argument, {
+      ...EVERY_KEY,
+      call: SHARD_COMMAND_CALL,
+    });
   }
 
   spreadHolds(): Promise<void> {

@@ -1,6 +1,5 @@
 /** The plain key-value store. */
 
-import { copyOptions } from "../../base/copy-options.ts";
 import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
 import type {
   AtomicOperation,
@@ -53,8 +52,6 @@ const WRITE_OPTIONS: readonly (keyof StoreWriteOptions)[] = [
 ];
 const MANY_OPTIONS = WRITE_OPTIONS.filter((name) => name !== "id");
 const DELETE_MANY_OPTIONS = MANY_OPTIONS.filter((name) => name !== "ttl");
-/** Concurrent reads of one `getMany`, so that a long list does not overload the node. */
-const READS_IN_FLIGHT_MAX = 256;
 
 /**
  * A key-value store, created by {@link openStore}. Each operation on a key is atomic and
@@ -119,19 +116,7 @@ export class Store<Value = unknown> implements AsyncDisposable {
     keys: readonly Key[],
     options?: CallOptions,
   ): Promise<(T | undefined)[]> {
-    return this.lifecycle.run(async () => {
-      if (!Array.isArray(keys)) throw invalidOption("The list of keys", keys, "an array");
-      // The first batch is read at once.
-      const wanted = keys.map((key, at) => (at < READS_IN_FLIGHT_MAX ? key : copyOptions(key)));
-      const call = wanted.length > READS_IN_FLIGHT_MAX ? copyOptions(options) : options;
-      const read = (key: Key) => this.keyspace.query(key, "get", call) as Promise<T>;
-      const values: (T | undefined)[] = [];
-      for (let at = 0; at < wanted.length; at += READS_IN_FLIGHT_MAX) {
-        const batch = wanted.slice(at, at + READS_IN_FLIGHT_MAX);
-        values.push(...(await Promise.all(Array.from(batch, read))));
-      }
-      return values;
-    });
+    return this.lifecycle.run(() => this.keyspace.queryMany(keys, "get", options) as Promise<T[]>);
   }
 
   /**

@@ -33,3 +33,8 @@ export function keysOfPage(page: Uint8Array): Uint8Array[] {
   }
   return keys;
 }
+
+/** The hash at which the page after a result of `currentRecords` starts. */
+export function nextHashOfPage(page: Buffer): number {
+  return page.readUInt32LE(PAGE_HEAD_BYTES - 4);
+}

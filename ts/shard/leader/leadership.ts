@@ -195,6 +195,7 @@ export class Leadership {
       range: () => shard.range,
       spool: context.spool,
       puts: this.puts,
+      hashOf: context.hashOf,
       module: () => runner.module,
       observer: () => shard.observer,
       resume: (work) => this.resume(work),

@@ -146,6 +146,9 @@ const cases: Record<string, readonly Case[]> = {
     { typo: ofCall, call: (options) => keyspace.command("key", "unset", options) },
   ],
   "Keyspace.query": [{ typo: ofCall, call: (options) => keyspace.query("key", "get", options) }],
+  "Keyspace.queryMany": [
+    { typo: ofCall, call: (options) => keyspace.queryMany([], "get", options) },
+  ],
   "Keyspace.commandOnAllKeys": [
     { typo: ofCall, call: (options) => keyspace.commandOnAllKeys("unset", options) },
   ],

@@ -81,7 +81,7 @@ it("follows commands, transactions, alarms, expiry, bulk commands and clear", as
     policy: { minShards: 2, maxShards: 2 },
   });
   const index = tickets.index("state");
-  const inState = (state: string) => keysIn(index, { prefix: [state] });
+  const inState = (state: string) => keysIn(index as never, { prefix: [state] });
   await Promise.all(range(0, 8).map((id) => tickets.at(id).move("open")));
 
   await tickets.at(0).remove();

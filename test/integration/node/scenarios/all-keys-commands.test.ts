@@ -2,6 +2,7 @@
 import { expect, it } from "vitest";
 import type { RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
 import { newClient, startMembers } from "../../clients/members.ts";
+import { expectCode } from "../support/errors.ts";
 import { counterModule } from "../support/modules.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 import { shardNames, waitForShards } from "../support/waiting.ts";
@@ -178,4 +179,68 @@ it("a client learns how many keys failed on all shards, and the first of them", 
   for (const { key, message } of error.failures ?? []) {
     expect(message).toContain(`${(key as number) + 1} is odd`);
   }
+});
+
+const tenantKeys = (tenant: string, count: number) =>
+  Array.from({ length: count }, (_, at) => [tenant, at]);
+
+it.for([true, false])("a prefix selects one tenant's keys, with ordered: %s", async (ordered) => {
+  const { member, seeds } = await startMembers(1);
+  const options = { ordered, policy: { minShards: 2, maxShards: 2 } };
+  const own = await member.kv.openKeyspace("all", counterModule, options);
+  const counters = await (await newClient(seeds)).kv.openKeyspace("all", counterModule);
+  // Each shard needs several steps for the first tenant.
+  const selected = tenantKeys("acme", 1_500);
+  const others = [...tenantKeys("acme2", 1_500), ["acme"], "acme"];
+  await Promise.all([...selected, ...others].map((key) => own.command(key, "add", { retry: 30 })));
+  expect(await counters.commandOnAllKeys("add", { prefix: ["acme"], retry: 30 })).toBe(1_500);
+  expect(await counters.queryMany(selected, "get")).toEqual(selected.map(() => 2));
+  expect(await counters.queryMany(others, "get")).toEqual(others.map(() => 1));
+  expect(await own.commandOnAllKeys("remove", { start: ["acme", 2], end: ["acme", 4] })).toBe(2);
+  expect(await own.queryMany(selected.slice(1, 5), "get")).toEqual([2, undefined, undefined, 2]);
+  expect(await own.commandOnAllKeys("add", { prefix: "ac" })).toBe(1);
+  expect(await own.commandOnAllKeys("add", { prefix: ["nobody"] })).toBe(0);
+});
+
+it("a prefix visits each of its keys once while shards split and merge", async () => {
+  const node = await openNode(QUICK);
+  const options = { ordered: true, policy: { maxShards: 1 } };
+  const counters = await node.kv.openKeyspace("all", counterModule, options);
+  const [selected, others] = [tenantKeys("a", KEYS), tenantKeys("b", KEYS)];
+  await Promise.all([...selected, ...others].map((key) => counters.command(key, "add")));
+  let [rounds, isRunning] = [0, true];
+  const caller = (async () => {
+    const patient = { prefix: ["a"], retry: 30, shardLockRetry: 500, shardLockRetryInterval: 20 };
+    for (; isRunning; rounds++) expect(await counters.commandOnAllKeys("add", patient)).toBe(KEYS);
+  })();
+  for (const count of [3, 1]) {
+    await node.kv.setKeyspacePolicy("all", {
+      minShards: count,
+      maxShards: 3,
+      maxKeysPerShard: 1000,
+    });
+    await waitForShards(node, "all", count);
+  }
+  isRunning = false;
+  await caller;
+  expect(await counters.queryMany(selected, "get")).toEqual(selected.map(() => rounds + 1));
+  expect(await counters.queryMany(others, "get")).toEqual(others.map(() => 1));
+});
+
+it("a missing or misspelt prefix is refused instead of selecting every key", async () => {
+  const counters = await (await openNode()).kv.openKeyspace("all", counterModule);
+  await counters.command(["acme", 1], "add");
+  const wrong = [
+    { prefix: undefined },
+    { prefix: [] },
+    { prefix: "" },
+    { prefx: "a" },
+    ["acme"],
+    "a",
+  ];
+  for (const options of wrong)
+    await expectCode(() => counters.commandOnAllKeys("remove", options as never), "INVALID_OPTION");
+  const prefix = [undefined] as never;
+  await expectCode(() => counters.commandOnAllKeys("remove", { prefix }), "INVALID_KEY");
+  expect(await counters.count()).toBe(1);
 });

@@ -1,6 +1,14 @@
 /** The types that a module gives its keyspace. The compiler checks the calls that never run. */
 import { expect, expectTypeOf, it } from "vitest";
-import { defineModel, type HookOf, type KeyspaceOf, openStore } from "../../../../ts/index.ts";
+import {
+  defineModel,
+  defineValue,
+  type HookOf,
+  type KeyspaceOf,
+  type ListEntry,
+  openStore,
+  type PrefixOf,
+} from "../../../../ts/index.ts";
 import { openNode } from "../support/nodes.ts";
 
 interface DeviceValue {
@@ -30,6 +38,7 @@ const Device = defineModel({
     bytes: (device) => device.bytes,
     has: (device, tag: string) => device.tags.includes(tag),
   },
+  indexes: { place: ["tenant", "place.city", "place.since"], serial: { fields: ["serial"] } },
 });
 
 type Devices = KeyspaceOf<typeof Device>;
@@ -82,6 +91,87 @@ it("waitFor and watch have the types of the query and the value", () => {
       expectTypeOf(after).toEqualTypeOf<DeviceValue | undefined>();
   });
   expectTypeOf<Parameters<Devices["waitFor"]>[0]>().toEqualTypeOf<[tenant: string, id: number]>();
+});
+
+it("prefixes and ranges follow the model's key", () => {
+  void (async (devices: Devices) => {
+    const { entries } = await devices.list({
+      prefix: ["acme"],
+      start: ["acme", 5],
+      query: "bytes",
+    });
+    expectTypeOf(entries[0]!.value).toEqualTypeOf<number>();
+    expectTypeOf(await devices.queryMany([["acme", 1]], { has: "new" })).toEqualTypeOf<
+      (boolean | undefined)[]
+    >();
+    await devices.commandOnAllKeys("retire", { prefix: ["acme"] });
+    // @ts-expect-error: a string, where the keys are arrays
+    devices.list({ prefix: "acme" });
+    // @ts-expect-error: a whole key, which is not its own prefix
+    devices.count({ prefix: ["acme", 1] });
+    // @ts-expect-error: an element of another type
+    devices.entries({ start: ["acme", "1"], query: "get" });
+    // @ts-expect-error: an element of another type
+    devices.clear({ prefix: [1] });
+    // @ts-expect-error: a string, where the keys are arrays
+    devices.watch({ prefix: "acme" });
+    // @ts-expect-error: a string, where the keys are arrays
+    devices.commandOnAllKeys("retire", { prefix: "acme" });
+  });
+  expectTypeOf<PrefixOf<[string, number]>>().toEqualTypeOf<readonly [string] | readonly []>();
+});
+
+it("indexes have the names, terms and query results of their model", async () => {
+  const devices = await (await openNode()).kv.openKeyspace("devices", Device);
+  await devices.at(["acme", 1]).report(7);
+  const byPlace = devices.index("place");
+  const { entries } = await byPlace.list({ prefix: ["acme", "", new Date(0)], query: "bytes" });
+  expectTypeOf(entries).toEqualTypeOf<ListEntry<[tenant: string, id: number], number>[]>();
+  expect(entries).toEqual([{ key: ["acme", 1], value: 7 }]);
+  for await (const { value } of byPlace.entries({ start: ["acme"], query: { has: "new" } }))
+    expectTypeOf(value).toEqualTypeOf<boolean>();
+  void (() => {
+    // @ts-expect-error: a misspelt index
+    devices.index("palce");
+    // @ts-expect-error: a term of another type
+    byPlace.list({ prefix: ["acme", 1], query: "get" });
+    // @ts-expect-error: more terms than fields
+    devices.index("serial").count({ prefix: ["SN-1", "more"] });
+    // @ts-expect-error: a missing field is not in the index
+    devices.index("serial").count({ prefix: [undefined] });
+    // @ts-expect-error: a command is no query
+    byPlace.entries({ query: "retire" });
+  });
+});
+
+it("an index names only fields that can be terms", () => {
+  const base = { initial: () => ({ n: 0, inner: { text: "" }, map: new Map() }), commands: {} };
+  // @ts-expect-error: a misspelt field
+  defineModel({ ...base, indexes: { wrong: ["inner.txt"] } });
+  // @ts-expect-error: an object
+  defineModel({ ...base, indexes: { wrong: { fields: ["n", "inner"] } } });
+  // @ts-expect-error: a Map
+  defineModel({ ...base, indexes: { wrong: ["map"] } });
+  const notes = defineValue({
+    commands: {
+      set: (_old: { at: number } | undefined, _size, _key: string, at: number) => [0, 1, { at }, 1],
+    },
+    queries: {},
+    indexes: { time: ["at"] },
+  });
+  expectTypeOf<Parameters<KeyspaceOf<typeof notes>["index"]>[0]>().toEqualTypeOf<"time">();
+});
+
+it("a watch of a model with upgrade may see the earlier shape", () => {
+  type Stored = { email: string } | { emails: string[] };
+  const User = defineModel({
+    initial: () => ({ emails: [] as string[] }),
+    upgrade: (user: Stored) => ("emails" in user ? user : { emails: [user.email] }),
+    commands: { add: (user, email: string) => user.emails.push(email) },
+  });
+  expectTypeOf<
+    Parameters<NonNullable<HookOf<typeof User>["onValueExpired"]>>[0]
+  >().toEqualTypeOf<Stored>();
 });
 
 it("a query cannot change its value or its context", () => {

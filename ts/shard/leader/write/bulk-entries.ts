@@ -1,7 +1,7 @@
 /** How a bulk operation proposes its entry and confirms its result through the log. */
 import { Reader } from "../../../base/codec/reader.ts";
 import { encodeValue } from "../../../base/codec/value.ts";
-import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
+import type { KeyHash, NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { EncodedResult, type Refusal, type Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { KeyCache } from "../../cache/key-cache.ts";
@@ -19,13 +19,21 @@ import type { PutGate } from "./put-gate.ts";
 export interface BulkOperationsContext {
   readonly engine: Pick<
     NativeEngine,
-    "precheckCommand" | "shardKeys" | "selectKeys" | "findRecord" | "tryFindRecord" | "findChunks"
+    | "precheckCommand"
+    | "currentRecordsWithin"
+    | "shardKeys"
+    | "selectKeys"
+    | "findRecord"
+    | "tryFindRecord"
+    | "findChunks"
   >;
   readonly group: number;
   readonly queues: KeyQueues;
   readonly keys: KeyCache;
   readonly spool: LocalSpool;
   readonly puts: Pick<PutGate, "excludes">;
+  /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
+  readonly hashOf: (encoded: Uint8Array) => KeyHash | null;
   module(): ValuePerKey;
   observer(): ShardObserver | null;
   /** The shard's time, in milliseconds since 1970. */

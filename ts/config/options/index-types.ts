@@ -1,0 +1,50 @@
+/** Derives the fields and terms of declared indexes from the type of a module's value. */
+import type { Term } from "../../base/indexes/terms.ts";
+
+/** The fields of a value that can be indexed. Paths of more than four names are not checked. */
+export type FieldOf<Value, Parents extends unknown[] = []> = unknown extends Value
+  ? string
+  : Parents["length"] extends 4
+    ? string
+    : Value extends
+          | Term
+          | readonly unknown[]
+          | ReadonlyMap<unknown, unknown>
+          | ReadonlySet<unknown>
+          | undefined
+      ? never
+      : {
+          [Name in keyof Value & string]:
+            | ([TermIn<Value[Name]>] extends [never] ? never : Name)
+            | `${Name}.${FieldOf<Value[Name], [...Parents, Name]>}`;
+        }[keyof Value & string];
+
+/** The terms that a field of this type can hold. */
+export type TermIn<Field> = unknown extends Field ? Term : Extract<Field, Term>;
+
+/** The type of the term at a field path. */
+export type TermAt<Value, Path> = unknown extends Value
+  ? Term
+  : Value extends object
+    ? Path extends keyof Value
+      ? TermIn<Value[Path]>
+      : Path extends `${infer Name extends keyof Value & string}.${infer Rest}`
+        ? TermAt<Value[Name], Rest>
+        : never
+    : never;
+
+/** The terms of an index with these fields, in order. */
+export type TermsOf<Value, Fields> = { readonly [At in keyof Fields]: TermAt<Value, Fields[At]> };
+
+/** The terms of indexes whose declarations the compiler does not know. */
+export type AnyIndexTerms = Readonly<Record<string, readonly Term[]>>;
+
+/** The terms of each declared index, by name. A module without any may get them as an option. */
+export type IndexTerms<Value, Indexes> = [keyof Indexes] extends [never]
+  ? AnyIndexTerms
+  : {
+      readonly [Name in keyof Indexes]: TermsOf<
+        Value,
+        Indexes[Name] extends { readonly fields: infer Fields } ? Fields : Indexes[Name]
+      >;
+    };
