@@ -33,6 +33,7 @@ import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
 import { resting } from "./workloads/resting.ts";
 import { rolling } from "./workloads/rolling.ts";
+import { sellOut } from "./workloads/sell-out.ts";
 import { sessions } from "./workloads/sessions.ts";
 import { shardSize } from "./workloads/shard-size.ts";
 import { shards } from "./workloads/shards.ts";
@@ -64,7 +65,7 @@ export const WORKLOADS: readonly Workload[] = [
   ],
   ...[cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, importing, idle, idleMembers, idleQueues],
-  transactions,
+  ...[transactions, sellOut],
 ];
 
 /** Selects workloads by name, in suite order. Throws on an unknown name. */
