@@ -1,8 +1,9 @@
 /** A burst of large calls moves its data once, and oversized input is not read to its end. */
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { connect, openStore, type RaftKVClient, type Store } from "../../../ts/index.ts";
 import { openCache, openChannels, openPresence, openQueue } from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import { gatewayCoreOf } from "../node/support/internals.ts";
 import { Account } from "../transactions/bank.ts";
 import type { Kv } from "./harness.ts";
 import { bytesMoved, observeEngines } from "./work.ts";
@@ -86,6 +87,17 @@ describe("a client's burst of 30 MB", () => {
   });
 });
 
+test("a client's burst of small transactions asks for each leader once", async () => {
+  const fresh = await connect({ seeds: [cluster.nodes[0]!.address], logger: null });
+  onTestFinished(() => fresh.close());
+  const store = await openStore({ kv: fresh.kv, name: "small", policy: { maxShards: 1 } });
+  const { reads, transactionRouter } = gatewayCoreOf(fresh as never);
+  const [searches, sent] = [vi.spyOn(reads, "leader"), vi.spyOn(transactionRouter, "send")];
+  await Promise.all(times(12_000, (at) => store.atomic().set(at, at).commit(PATIENT)));
+  expect(searches.mock.calls.length).toBeLessThan(100);
+  expect(sent.mock.calls.length).toBeLessThan(3 * 12_000);
+});
+
 describe.each(["member", "client"] as const)("2 GB of input on a %s", (origin) => {
   const TEXT = "x".repeat(100_000);
   let reads = 0;
@@ -97,6 +109,8 @@ describe.each(["member", "client"] as const)("2 GB of input on a %s", (origin) =
       },
     }));
   type Items = ReturnType<typeof items>;
+  const enqueueAll = ({ store, queue }: Parts, all: Items) =>
+    all.reduce((steps, item) => steps.enqueue(queue, item) as never, store.atomic()).commit();
 
   const calls: Record<string, [(parts: Parts, all: Items) => Promise<unknown>, string]> = {
     set: [({ store }, all) => store.set("key", all), "INVALID_ARGUMENT"],
@@ -114,6 +128,18 @@ describe.each(["member", "client"] as const)("2 GB of input on a %s", (origin) =
       ({ presence }, all) => presence.join("room", "ada", { all }),
       "INVALID_OPTION",
     ],
+    add: [({ queue }, all) => queue.add(all), "INVALID_OPTION"],
+    addMany: [({ queue }, all) => queue.addMany(all.map((data) => ({ data }))), "INVALID_OPTION"],
+    "atomic with one value": [
+      ({ store }, all) => store.atomic().set("key", all).commit(),
+      "TRANSACTION_TOO_LARGE",
+    ],
+    "atomic with many steps": [
+      ({ store }, all) =>
+        all.reduce((steps, it) => steps.set("key", it) as never, store.atomic()).commit(),
+      "TRANSACTION_TOO_LARGE",
+    ],
+    "atomic with enqueue": [enqueueAll, "TRANSACTION_TOO_LARGE"],
   };
 
   test.each(Object.entries(calls))("%s", async (_name, [call, code]) => {

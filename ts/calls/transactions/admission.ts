@@ -10,8 +10,12 @@ const WINDOW_BYTES_MAX: number = 4 * 1024 * 1024;
 const KEY_BYTES = 512;
 /** Larger transactions have a window of their own, so that small ones never wait behind them. */
 const SMALL_BYTES_MAX: number = 16 * 1024;
-/** An attempt stops counting at this age. It may be stuck on a shard that others do not need. */
-const COUNTED_MS_MAX = 1_000;
+/**
+ * An attempt stops counting once others have waited for it this many ticks, since it may be stuck on
+ * a shard that they do not need. A stall of this process is a single tick.
+ */
+const COUNTED_TICKS_MAX = 10;
+const TICK_MS = 100;
 
 /** One attempt's share of a window. */
 export interface Permit {
@@ -23,6 +27,7 @@ export interface Permit {
 
 interface Share {
   readonly bytes: number;
+  /** The tick at which it was granted. */
   since: number;
   onGranted: (() => void) | undefined;
 }
@@ -31,6 +36,7 @@ interface Share {
 class Window {
   waitingBytes = 0;
   private bytes = 0;
+  private ticks = 0;
   /** Both oldest first. */
   private readonly granted = new Set<Share>();
   private readonly waiting = new Set<Share>();
@@ -41,7 +47,7 @@ class Window {
     if (this.waiting.size === 0 && this.grant(share)) return undefined;
     this.waiting.add(share);
     this.waitingBytes += share.bytes;
-    this.timer ??= setInterval(() => this.expire(), COUNTED_MS_MAX / 4).unref();
+    this.timer ??= setInterval(() => this.expire(), TICK_MS).unref();
     return new Promise((resolve) => {
       share.onGranted = resolve;
     });
@@ -62,14 +68,14 @@ class Window {
 
   private grant(share: Share): boolean {
     if (this.bytes > 0 && this.bytes + share.bytes > WINDOW_BYTES_MAX) return false;
-    share.since = performance.now();
+    share.since = this.ticks;
     this.granted.add(share);
     this.bytes += share.bytes;
     return true;
   }
 
   private expire(): void {
-    const before = performance.now() - COUNTED_MS_MAX;
+    const before = ++this.ticks - COUNTED_TICKS_MAX;
     for (const share of this.granted) {
       if (share.since > before) return;
       this.leave(share);

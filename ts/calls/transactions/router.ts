@@ -48,6 +48,8 @@ export class TransactionRouter implements TransactionPeers {
   readonly self: Caller;
   private readonly context: RouterContext;
   private readonly channel: TransactionChannel;
+  /** The searches for leaders that are in flight, by group. A burst shares one. */
+  private readonly searches = new Map<number, Promise<number>>();
 
   constructor(context: RouterContext) {
     const { node, incarnation } = context.engine.identity();
@@ -84,7 +86,7 @@ export class TransactionRouter implements TransactionPeers {
     const local = this.context.localMember() ?? this;
     const node = local.context.host.replica(group)?.leading
       ? this.self.node
-      : reads.remoteLeader(group) || (await reads.leader(group, OWN_CALL));
+      : reads.remoteLeader(group) || (await this.findLeader(group));
     let reply = ELSEWHERE;
     if (node === this.self.node) reply = await local.serve(group, request, this.self);
     else if (node !== 0) reply = await this.channel.send(node, group, request, bytes);
@@ -97,6 +99,15 @@ export class TransactionRouter implements TransactionPeers {
       hints.remember(group, node);
     }
     return reply;
+  }
+
+  private findLeader(group: number): Promise<number> {
+    const { searches, context } = this;
+    const search =
+      searches.get(group) ??
+      context.reads.leader(group, OWN_CALL).finally(() => searches.delete(group));
+    searches.set(group, search);
+    return search;
   }
 
   private receive(group: number, request: unknown, caller: Caller): Promise<TransactionReply> {

@@ -6,7 +6,8 @@ import { dashboardUrl } from "../../admin/dashboard/url.ts";
 import type { GroupWithoutLeader } from "../../admin/group-survey.ts";
 import type { RecoverOptions } from "../../admin/types.ts";
 import { checkElectionTimeout } from "../../admin/versions.ts";
-import { copyValue, encodeValue, isPrimitive } from "../../base/codec/value.ts";
+import { copyArgument } from "../../base/codec/argument.ts";
+import { encodeValue } from "../../base/codec/value.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -400,7 +401,7 @@ export class RaftFleetFunctions {
   private async send(group: string, arg: unknown, call: CallSettings): Promise<unknown> {
     try {
       // Copy before the first await, since the caller may mutate the argument.
-      const argument = isPrimitive(arg) ? arg : copyValue(arg);
+      const argument = copyArgument(arg);
       const core = await this.gatewayAfterYield();
       return afterLookup(core, group, call, (rest) => this.submit(core, group, argument, rest));
     } catch (error) {

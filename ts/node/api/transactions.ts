@@ -1,11 +1,13 @@
 /** The API of transactions across keys. */
 
 import { copyKey, type Key } from "../../base/codec/key.ts";
-import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { decodeValue, encodeWithin } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { TRANSACTION_BYTES_MAX } from "../../base/limits.ts";
 import { describeInput } from "../../base/validation.ts";
 import { type CallTarget, DEFAULT_CALL_MS, refuse } from "../../calls/call.ts";
 import type { NamedKey } from "../../calls/transactions/call-order.ts";
+import { tooManyBytes } from "../../calls/transactions/plan.ts";
 import {
   AtomicRun,
   type CallbackRun,
@@ -69,6 +71,8 @@ export interface TransactionHost extends TransactionPorts {
 export class AtomicOperation<Results extends unknown[] = NoResults> {
   private readonly host: TransactionHost;
   private readonly calls: (CapturedCall | (() => CapturedCall))[] = [];
+  /** The size of the arguments so far. */
+  private bytes = 0;
   /** The first invalid call. It is reported by `commit`, so that a chain fails in one place. */
   private invalid: { readonly error: unknown } | undefined;
   /** @internal Set by a part that resolves some errors to a result, so that they are not alerts. */
@@ -160,11 +164,18 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
     }
   }
 
-  /** @internal Adds a command that is rebuilt for each commit. */
-  commandPerCommit(build: () => readonly [keyspace: unknown, key: unknown, arg: unknown]): void {
-    this.calls.push(() => {
-      const [keyspace, key, arg] = build();
-      return captureCall(this.host, keyspace, key, true, arg);
+  /**
+   * @internal Adds a command that is rebuilt for each commit. `prepare` returns a sample, which is
+   * only measured, and the builder.
+   */
+  commandPerCommit(prepare: () => readonly [sample: CommandCall, build: () => CommandCall]): void {
+    this.append(() => {
+      const [[, , sample], build] = prepare();
+      this.bytes += encodeCallArgument(sample, TRANSACTION_BYTES_MAX - this.bytes).length;
+      return () => {
+        const [keyspace, key, arg] = build();
+        return captureCall(this.host, keyspace, key, true, arg, TRANSACTION_BYTES_MAX);
+      };
     });
   }
 
@@ -174,12 +185,22 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
   }
 
   private add(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): never {
+    this.append(() => {
+      const bytesLeft = TRANSACTION_BYTES_MAX - this.bytes;
+      const call = captureCall(this.host, keyspace, key, isCommand, arg, bytesLeft);
+      this.bytes += call.operation[1].length;
+      return call;
+    });
+    return this as never;
+  }
+
+  /** An operation that cannot commit copies no further arguments. */
+  private append(capture: () => CapturedCall | (() => CapturedCall)): void {
     try {
-      this.calls.push(captureCall(this.host, keyspace, key, isCommand, arg));
+      if (this.invalid === undefined) this.calls.push(capture());
     } catch (error) {
       this.invalidate(error);
     }
-    return this as never;
   }
 }
 
@@ -222,14 +243,14 @@ export class Transaction {
    * @param keyspace - The keyspace's handle or name.
    * @param key - The key to update.
    * @param arg - The argument for the module's `command`. It is copied now.
-   * @throws `INVALID_ARGUMENT`, `INVALID_KEY` or `DATA_CLONE`, synchronously.
+   * @throws `INVALID_ARGUMENT`, `INVALID_KEY`, `DATA_CLONE` or `TRANSACTION_TOO_LARGE`, synchronously.
    */
   defer<Space extends TransactionKeyspace>(
     keyspace: Space,
     key: CallTypes<Space>["key"],
     arg: CallTypes<Space>["command"],
   ): void {
-    const call = captureCall(this.host, keyspace, key, true, arg);
+    const call = captureCall(this.host, keyspace, key, true, arg, TRANSACTION_BYTES_MAX);
     const settings = { timeout: DEFAULT_CALL_MS };
     this.run.defer(isLate(call) ? call.handle.afterShardLookup(settings, call.plan) : call);
   }
@@ -253,7 +274,7 @@ export class Transaction {
 
   private call(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): Promise<never> {
     try {
-      const call = captureCall(this.host, keyspace, key, isCommand, arg);
+      const call = captureCall(this.host, keyspace, key, isCommand, arg, TRANSACTION_BYTES_MAX);
       if (!isLate(call)) return this.run.call(call) as Promise<never>;
       return this.run.callLater((start) =>
         call.handle.afterShardLookup({ timeout: DEFAULT_CALL_MS }, () => start(call.plan())),
@@ -268,8 +289,11 @@ export class Transaction {
 interface LateCall {
   readonly handle: Keyspace<unknown, unknown, unknown, unknown, unknown>;
   readonly key: Key;
+  readonly operation: TransactionCall["operation"];
   plan(): TransactionCall;
 }
+
+type CommandCall = readonly [keyspace: unknown, key: unknown, arg: unknown];
 
 type CapturedCall = TransactionCall | LateCall;
 
@@ -291,13 +315,21 @@ function targetOf(calls: readonly CapturedCall[]): CallTarget {
   return keyspace === undefined || other !== undefined ? {} : { keyspace };
 }
 
-/** Validates a call and copies its key and argument. */
+/** @throws `DATA_CLONE`, `TRANSACTION_TOO_LARGE` */
+function encodeCallArgument(arg: unknown, bytesMax: number): Uint8Array {
+  const encoded = encodeWithin(arg, bytesMax);
+  if (encoded === null) throw tooManyBytes();
+  return encoded;
+}
+
+/** Validates a call and copies its key, and its argument of at most `bytesMax`. */
 function captureCall(
   host: TransactionHost,
   keyspace: unknown,
   key: unknown,
   isCommand: boolean,
   arg: unknown,
+  bytesMax: number,
 ): CapturedCall {
   const handle = typeof keyspace === "string" ? host.keyspace(keyspace) : keyspace;
   if (!(handle instanceof Keyspace)) {
@@ -306,8 +338,11 @@ function captureCall(
   }
   const planCall = (argument: unknown) => handle.planCall(host.endpoint, isCommand, argument);
   const known = handle.hasKnownShards() ? planCall(arg) : undefined;
-  const copy = { key: copyKey(key as Key), operation: [isCommand, encodeValue(arg)] } as const;
+  const copy = {
+    key: copyKey(key as Key),
+    operation: [isCommand, encodeCallArgument(arg, bytesMax)],
+  } as const;
   if (known !== undefined) return { keyspace: known, ...copy };
   const plan = () => ({ keyspace: planCall(decodeValue(copy.operation[1])), ...copy });
-  return { handle, key: copy.key, plan };
+  return { handle, ...copy, plan };
 }

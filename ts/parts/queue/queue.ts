@@ -23,7 +23,6 @@ import {
 import { JobCancelledError, JobTimeoutError, UnrecoverableError } from "./errors.ts";
 import type { QueueCounts } from "./head-queries.ts";
 import {
-  bytesOfAll,
   checkDefaults,
   type DefaultJobOptions,
   JOB_OPTIONS,
@@ -193,24 +192,17 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
     if (typeof jobs !== "object" || jobs === null || !(Symbol.iterator in jobs)) {
       throw invalidOption("The jobs argument", jobs, "a list, such as [{ data: 1 }]");
     }
-    const newJobs = [...jobs].map((job, at) => {
-      const what = `Job ${at} of the list`;
-      if (!isPlainObject(job)) throw invalidOption(what, job, "an object, such as { data: 1 }");
-      const { data, ...options } = job;
-      try {
-        const given = Object.keys(options).length === 0 ? undefined : options;
-        return this.store.newJob(data, given);
-      } catch (error) {
-        if (!(error instanceof RaftKVError) || error.code !== "INVALID_OPTION") throw error;
-        throw optionError(`${what}: ${error.message}`);
+    const newJobs: NewJob[] = [];
+    let bytes = 0;
+    for (const given of jobs) {
+      const job = this.newJobOfList(given, newJobs.length);
+      bytes += bytesOf(unpackJob(job)[0]);
+      if (newJobs.push(job) > MANY_JOBS_MAX || bytes > MANY_BYTES_MAX) {
+        const limit = `${MANY_JOBS_MAX} jobs of ${MANY_BYTES_MAX} bytes`;
+        throw optionError(
+          `The first ${newJobs.length} jobs of addMany take ${bytes} bytes, but the limit is ${limit}. Split them into several calls.`,
+        );
       }
-    });
-    const bytes = bytesOfAll(newJobs);
-    if (newJobs.length > MANY_JOBS_MAX || bytes > MANY_BYTES_MAX) {
-      const limit = `${MANY_JOBS_MAX} jobs of ${MANY_BYTES_MAX} bytes`;
-      throw optionError(
-        `addMany received ${newJobs.length} jobs of ${bytes} bytes, but the limit is ${limit}. Split them into several calls.`,
-      );
     }
     if (newJobs.length === 0) return [];
     this.flush();
@@ -313,6 +305,18 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    */
   skipMissing(): Promise<number> {
     return this.store.keyspace.beforeClose(this.store.skipMissing());
+  }
+
+  private newJobOfList(job: JobToAdd<Data>, at: number): NewJob {
+    const what = `Job ${at} of the list`;
+    if (!isPlainObject(job)) throw invalidOption(what, job, "an object, such as { data: 1 }");
+    const { data, ...options } = job;
+    try {
+      return this.store.newJob(data, Object.keys(options).length === 0 ? undefined : options);
+    } catch (error) {
+      if (!(error instanceof RaftKVError) || error.code !== "INVALID_OPTION") throw error;
+      throw optionError(`${what}: ${error.message}`);
+    }
   }
 
   private flushSoon(): void {

@@ -1,7 +1,7 @@
 /** The stored form of a job's data, settings and last failure. It is part of the data format. */
 import { serialize } from "node:v8";
 import { symbolProperty } from "../../base/codec/private-state.ts";
-import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+import { copyWithin, decodeValue, encodeValue, TOO_LARGE } from "../../base/codec/value.ts";
 import { isPlainObject, optionError } from "../../base/validation.ts";
 import { copyValue } from "../../node/core-api.ts";
 
@@ -63,6 +63,9 @@ export const DONE_MS = 3_600_000;
 /** The levels of nesting that the queue's commands and values may add around a job's data. */
 const WRAPPING_DEPTH = 12;
 
+/** A record's size is measured in JSON or V8's format. The codec takes at most this much more. */
+const ENCODING_RATIO_MAX = 8;
+
 /** The settings of a job without options. Its record is a JSON array. */
 export const NO_SETTINGS: Settings = {};
 
@@ -74,45 +77,54 @@ export function toRecord(
   value: unknown,
   settings: Settings = NO_SETTINGS,
 ): JobRecord {
-  const record = encodeRecord(value, settings, RECORD_BYTES_MAX[what]);
-  const bytes = bytesOf(record);
-  if (bytes <= RECORD_BYTES_MAX[what]) return record;
+  const bytesMax = RECORD_BYTES_MAX[what];
+  const record = encodeRecord(value, settings, bytesMax);
+  if (record !== null && bytesOf(record) <= bytesMax) return record;
   throw optionError(
-    `The job's ${what} takes ${bytes} bytes, but the limit is ${RECORD_BYTES_MAX[what]}. Store it under a separate key, and put that key in the job.`,
+    `The job's ${what} is too large: the limit is ${bytesMax} bytes. Store it under a separate key, and put that key in the job.`,
   );
 }
 
-function encodeRecord(data: unknown, settings: Settings, bytesMax: number): JobRecord {
+/** Returns `null` for data that is far beyond `bytesMax`, without reading all of it. */
+function encodeRecord(data: unknown, settings: Settings, bytesMax: number): JobRecord | null {
+  const copiedMax = ENCODING_RATIO_MAX * bytesMax;
   try {
-    const walk: JsonWalk = { parts: 0, nested: undefined, hasRepeats: false };
+    const walk: JsonWalk = {
+      parts: 0,
+      charactersLeft: copiedMax,
+      nested: undefined,
+      hasRepeats: false,
+    };
     if (data === undefined || isJson(data, walk)) {
       if (!walk.hasRepeats) return jsonOf(data, settings);
-      const record = richRecordOf(data, settings);
+      const record = richRecordOf(data, settings, copiedMax);
       // Text that is mostly ASCII can take half the space as JSON.
-      return record.bytes <= bytesMax ? record : jsonOf(data, settings);
+      return record !== null && record.bytes <= bytesMax ? record : jsonOf(data, settings);
     }
   } catch {
     // The data is cyclic or unreadable. In the latter case copying it reports the error.
   }
-  return richRecordOf(data, settings);
+  return richRecordOf(data, settings, copiedMax);
 }
 
-function richRecordOf(data: unknown, settings: Settings): RichRecord {
-  const copy = copyWithMargin(data);
-  return { data: copy, settings, bytes: estimateBytes(copy) };
+function richRecordOf(data: unknown, settings: Settings, bytesMax: number): RichRecord | null {
+  if (typeof data === "string" && data.length > bytesMax) return null;
+  const copy = copyWithMargin(data, bytesMax);
+  return copy === TOO_LARGE ? null : { data: copy, settings, bytes: estimateBytes(copy) };
 }
 
 /** Copies data, and rejects it now if it could not be moved or delivered later. */
-function copyWithMargin(data: unknown): unknown {
+function copyWithMargin(data: unknown, bytesMax: number): unknown {
   let wrapped = data;
   for (let depth = 0; depth < WRAPPING_DEPTH; depth++) wrapped = [wrapped];
   try {
-    wrapped = copyValue(wrapped);
+    wrapped = copyWithin(wrapped, bytesMax);
   } catch (error) {
     // Unless depth is the problem, this error names the path without the wrapping.
-    copyValue(data);
+    copyWithin(data, bytesMax);
     throw error;
   }
+  if (wrapped === TOO_LARGE) return wrapped;
   for (let depth = 0; depth < WRAPPING_DEPTH; depth++) [wrapped] = wrapped as [unknown];
   return wrapped;
 }
@@ -198,6 +210,7 @@ export function keepIdOf(record: JobRecord): number {
 /** What `isJson` has visited. */
 interface JsonWalk {
   parts: number;
+  charactersLeft: number;
   /** The objects below the root. Flat data allocates no set. */
   nested: Set<object> | undefined;
   hasRepeats: boolean;
@@ -208,6 +221,8 @@ function isJson(value: unknown, walk: JsonWalk): boolean {
   if (++walk.parts > JSON_PARTS_MAX) return false;
   switch (typeof value) {
     case "string":
+      walk.charactersLeft -= value.length;
+      return walk.charactersLeft >= 0;
     case "boolean":
       return true;
     case "number":

@@ -166,11 +166,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
     options?: JobOptions,
   ): StoreAtomicOperation<Value, WithResult<Results, string>>;
   enqueue(...args: unknown[]): unknown {
-    try {
-      this.operation.commandPerCommit(enqueueCommands(args));
-    } catch (error) {
-      this.operation.invalidate(error);
-    }
+    this.operation.commandPerCommit(() => enqueueCommands(args));
     return this;
   }
 

@@ -39,12 +39,12 @@ export function enqueueCommand(args: ArrayLike<unknown>): AddJobCommand {
 }
 
 /**
- * Like `enqueueCommand`, but returns a function that prepares another job for each commit. Jobs are
- * ordered by when they were prepared, so the first call only validates.
+ * Like `enqueueCommand`, but also returns a function that prepares another job for each commit. Jobs
+ * are ordered by when they were prepared, so the first is only a sample.
  */
-export function enqueueCommands(args: readonly unknown[]): () => AddJobCommand {
-  enqueueCommand(args);
+export function enqueueCommands(args: readonly unknown[]): [AddJobCommand, () => AddJobCommand] {
+  const sample = enqueueCommand(args);
   const [queue, data, options] = args as [Queue, unknown, JobOptions?];
   const copies = copyValue([data, { ...options }]);
-  return () => enqueueCommand([queue, ...copies]);
+  return [sample, () => enqueueCommand([queue, ...copies])];
 }
