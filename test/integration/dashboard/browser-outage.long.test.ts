@@ -3,7 +3,7 @@ import { hostname } from "node:os";
 import { expect, test } from "vitest";
 import { shortName } from "../../../ts/admin/format.ts";
 import { openStore } from "../../../ts/index.ts";
-import { openQueue } from "../../../ts/parts/index.ts";
+import { openCounters, openQueue } from "../../../ts/parts/index.ts";
 import { TOKEN } from "../admin/support/requests.ts";
 import { type Server, serve } from "../cli/servers.ts";
 import { json, raftKv } from "../cli/support.ts";
@@ -20,7 +20,7 @@ interface Member extends Server {
   restart(): Promise<Member>;
 }
 
-/** Three `serve` processes with a store and a queue, each on all of them. */
+/** Three `serve` processes with three keyspaces, each on all of them. */
 async function startServers() {
   const addresses = await freeAddresses(6);
   const seeds = addresses.slice(0, 3);
@@ -40,6 +40,7 @@ async function startServers() {
   const store = await openStore({ kv });
   await store.setMany(Array.from({ length: 100 }, (_, at) => [at, "x".repeat(1_000)] as const));
   await (await openQueue("mail", { kv })).add("job");
+  await openCounters("visits", { kv });
   const cli = (...args: string[]) =>
     json(raftKv([...args, "--json", "--connect", members[0]!.admin], ENVIRONMENT));
   await eventually("three voters in each group", async () => {
@@ -117,7 +118,8 @@ test("without a quorum, shards have no leader and their figures are unknown", as
 
   await page.click("#health");
   await waitForText(page, "#queue-list tbody", /^mail\s+unavailable/);
-  await waitForText(page, "#problems", /Group store_0 has no leader/);
+  // Two nodes and five groups.
+  await waitForText(page, "#problems", /(unreachable since.*){2}(has no leader.*){5}/s);
   // All problems are listed, at the top of the page.
   const [chip, problems] = await page.evaluate<[string, number]>(`[
     document.querySelector("#health").innerText, document.querySelectorAll("#problems li").length]`);

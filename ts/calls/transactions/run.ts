@@ -9,7 +9,7 @@ import { resultValue } from "../../replica/host/replica.ts";
 import type { Refusal, Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import type { Operation } from "../../shard/protocol/transaction-messages.ts";
-import { AttemptHistory } from "./batch-commit.ts";
+import { AttemptHistory, type RetryCause } from "./batch-commit.ts";
 import type { CallOrder, Ticket } from "./call-order.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { TransactionRecord } from "./ids.ts";
@@ -25,6 +25,8 @@ export interface TransactionSettings {
   readonly timeout: number;
   readonly id: string | undefined;
   readonly signal: AbortSignal | undefined;
+  /** Counts attempts if the transaction is traced. */
+  readonly trace?: { attempts: number } | undefined;
   /** Recognizes a `COMMAND_FAILED` error that the caller turns into a result. */
   readonly isFailedCheck?: ((error: unknown) => boolean) | undefined;
 }
@@ -113,8 +115,15 @@ abstract class TransactionRun {
       this.wasBatched ||= history.wasBatched;
       if (failure === null || (failure === "outdated" && hasReads)) return failure === null;
       history.hasFailed = true;
-      await coordinator.backOff(failure, this.limit);
+      await this.backOff(failure);
     }
+  }
+
+  /** Waits before another attempt, and counts it in the trace. */
+  protected backOff(cause: RetryCause, willQueue?: boolean): Promise<void> {
+    const { trace } = this.settings;
+    if (trace !== undefined) trace.attempts++;
+    return this.ports.coordinator().backOff(cause, this.limit, willQueue);
   }
 
   /** Adds the id to a commit. It sorts last, so all other results are known when it runs. */
@@ -393,7 +402,7 @@ export class InteractiveRun extends TransactionRun {
       }
       this.recordLoss(run);
       const startsReserving = this.reserves && queued === undefined;
-      await this.ports.coordinator().backOff("outdated", this.limit, startsReserving);
+      await this.backOff("outdated", startsReserving);
     }
   }
 
@@ -464,7 +473,7 @@ export class InteractiveRun extends TransactionRun {
     if (queued?.reservation !== undefined) {
       const failure = await queued.commit(commit);
       if (failure === null || failure === "outdated") return failure === null;
-      await this.ports.coordinator().backOff(failure, this.limit);
+      await this.backOff(failure);
       return false;
     }
     if (isDependent) return false;
@@ -482,7 +491,7 @@ export class InteractiveRun extends TransactionRun {
       const failure = await coordinator.validate(keys, this.limit);
       if (failure === null || failure === "outdated" || failure === "locked")
         return failure === null;
-      await coordinator.backOff(failure, this.limit);
+      await this.backOff(failure);
     }
   }
 

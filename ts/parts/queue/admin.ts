@@ -287,7 +287,7 @@ export class QueueAdmin<Data = unknown> {
       remedy: "It always removes both waiting and delayed jobs.",
     });
     this.flush();
-    return this.drainer.all();
+    return this.store.keyspace.traceWrite("drain", () => this.drainer.all());
   }
 
   /** @internal Drains for about `duration` milliseconds, so that the CLI can show progress. */
