@@ -82,6 +82,8 @@ export interface KeyspaceSettings extends GroupOverrides {
   readonly holds?: "schedules";
   /** The keyspace's module, if it is built in. Keyspaces from before 0.3.0 may lack it. */
   readonly builtIn?: BuiltInId;
+  /** It was registered with one of the application's modules. Keyspaces from before 0.5.0 lack it. */
+  readonly isCustom?: true;
   /** A client has opened this built-in keyspace, so every member binds its module. */
   readonly isHosted?: true;
   /** The shards keep an ordered index, or are building it. Never unset. */
@@ -97,7 +99,7 @@ export interface KeyspaceSettings extends GroupOverrides {
 }
 
 /** The settings that describe a keyspace's module. */
-export type KeyspaceLabels = Pick<KeyspaceSettings, "holds" | "builtIn" | "isHosted">;
+export type KeyspaceLabels = Pick<KeyspaceSettings, "holds" | "builtIn" | "isCustom" | "isHosted">;
 
 /** A keyspace. */
 export interface KeyspaceEntry {

@@ -2,7 +2,7 @@
 
 import { scheduleModule } from "../../calls/schedules/module.ts";
 import { transactionIdsModule } from "../../calls/transactions/ids.ts";
-import type { BuiltInId } from "../../cluster/directory/state.ts";
+import type { BuiltInId, KeyspaceLabels } from "../../cluster/directory/state.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { ModuleIdentity } from "./open-request.ts";
 
@@ -27,4 +27,21 @@ export function builtInIdOf({
   builtInVersion: version,
 }: ModuleIdentity = {}): BuiltInId | undefined {
   return kind === undefined || version === undefined ? undefined : { kind, version };
+}
+
+/** What the directory records of the module that a keyspace is registered with. */
+export function labelsOf(module: ModuleIdentity | undefined): KeyspaceLabels {
+  if (module === undefined) return {};
+  const builtIn = builtInIdOf(module);
+  return builtIn === undefined ? { isCustom: true } : { builtIn };
+}
+
+/** Whether a module could destroy the values of a keyspace that was registered with another. */
+export function isForeign(
+  module: ModuleIdentity | undefined,
+  { builtIn, isCustom }: KeyspaceLabels = {},
+): boolean {
+  if (module === undefined) return false;
+  if (builtIn !== undefined) return module.kind !== builtIn.kind;
+  return isCustom === true && builtInIdOf(module) !== undefined;
 }

@@ -45,7 +45,7 @@ import { NodeAdminPorts } from "../wiring/admin-ports.ts";
 import { crowdedExplicitShards, plannerPorts } from "../wiring/planner-ports.ts";
 import { NodeReporterPorts } from "../wiring/reporter-ports.ts";
 import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
-import { builtInIdOf } from "./built-in-modules.ts";
+import { labelsOf } from "./built-in-modules.ts";
 import { findIndex, INDEXES_LEVEL, noSuchIndex } from "./declared-indexes.ts";
 import { HostedKeyspaces } from "./hosted-keyspaces.ts";
 import { KeyspaceAccess } from "./keyspace-access.ts";
@@ -156,8 +156,7 @@ export class KeyspaceService extends KeyspaceAccess {
         ...pickOverrides(options ?? {}),
       });
     }
-    const builtIn = builtInIdOf(this.keyspaces.get(name).module);
-    const labels = hosted ? hostedLabels(hosted) : { ...(builtIn && { builtIn }) };
+    const labels = hosted ? hostedLabels(hosted) : labelsOf(this.keyspaces.get(name).module);
     await this.create(name, policy, options ?? {}, labels, randomUUID());
     await this.waitUntilCreated(name);
     if (options?.ordered) await this.waitUntilIndexed(name).catch(afterEffect);
@@ -234,6 +233,7 @@ export class KeyspaceService extends KeyspaceAccess {
     options?: RaftOptions,
     hosted?: BuiltInId,
   ): Promise<void> {
+    const { module } = this.keyspaces.get(name);
     await this.syncIfRemoved(name);
     if (this.entry(name) === undefined) {
       try {
@@ -243,6 +243,8 @@ export class KeyspaceService extends KeyspaceAccess {
       }
     }
     await this.waitUntilReady(name);
+    // Another node may have been first, with another module.
+    this.keyspaces.checkRegisteredKind(name, module);
     if (!options?.ordered) return;
     await this.order(name);
     await this.waitUntilIndexed(name);

@@ -14,9 +14,10 @@ import { KnownState, type StateVersion } from "../../replica/host/known-state.ts
 import type { Replica } from "../../replica/host/replica.ts";
 import { DataMachine, type StateImage } from "../../replica/machine/data-machine.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspacesPort } from "../core/ports.ts";
-import { BuiltInModules } from "./built-in-modules.ts";
+import { BuiltInModules, isForeign } from "./built-in-modules.ts";
 import { syncDirectoryReplica } from "./directory-commands.ts";
 import { DirectorySync } from "./directory-sync.ts";
 import { EngineRoutes } from "./engine-routes.ts";
@@ -153,11 +154,13 @@ export class LocalKeyspaces implements KeyspacesPort {
 
   /** Binds a module to a keyspace. `former` decides the fate of an existing binding. */
   async bind(name: string, code: BoundCode, former: "replaced" | "stays"): Promise<void> {
+    if (this.holdsShards) this.checkRegisteredKind(name, code.module);
     const keyspace = this.get(name);
     this.byName.set(name, keyspace);
     const isFirst = keyspace.module === undefined;
-    if (!isFirst && !keyspace.isOutdated && !keyspace.predatesRemoval)
-      checkKind(name, keyspace.module?.kind, code.module.kind);
+    const [before, now] = [keyspace.module?.kind, code.module.kind];
+    if (!isFirst && !keyspace.isOutdated && !keyspace.predatesRemoval && before !== now)
+      throw otherKind(name, before, now);
     const hasChanged = keyspace.mayRebind(former) && keyspace.rebind(code);
     if (isFirst) {
       this.core.groups.bind(keyspaceModule(name), (group, sessions) =>
@@ -177,6 +180,12 @@ export class LocalKeyspaces implements KeyspacesPort {
     }
     await this.core.announce([keyspaceModule(name)]);
     this.core.groups.reconcile();
+  }
+
+  /** Rejects a module of another kind than the keyspace was registered with, on any node. */
+  checkRegisteredKind(name: string, module: ValuePerKey | undefined): void {
+    const settings = this.directory?.keyspaces.get(name)?.settings;
+    if (isForeign(module, settings)) throw otherKind(name, settings?.builtIn?.kind, module?.kind);
   }
 
   /** Restores the bindings after the node has reopened. */
@@ -315,8 +324,7 @@ function removedUnderCommand(keyspace: string | undefined): RaftKVError {
 }
 
 /** Modules of different kinds in one keyspace would destroy each other's values. */
-function checkKind(keyspace: string, before: string | undefined, now: string | undefined): void {
-  if (before === now) return;
+function otherKind(keyspace: string, before?: string, now?: string): RaftKVError {
   const message = `The keyspace ${keyspace} has ${before ?? "other values"}, and cannot have ${now ?? "others"}: use another name.`;
-  throw new RaftKVError("INVALID_MODULE", message, { keyspace });
+  return new RaftKVError("INVALID_MODULE", message, { keyspace });
 }
