@@ -10,12 +10,11 @@
 mod blocks;
 mod filter;
 mod index_builder;
+mod keys;
 mod loader;
 mod ordered;
 mod ordered_layer;
 mod store;
-
-use std::iter::Chain;
 
 use raft_kv_routing::HashRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -23,10 +22,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::encoding::{put_bytes, put_varint};
 use crate::entry::put_range;
 use crate::limits::PIECE_BYTES;
-use crate::shard::{DirtyKeys, HookCursor, Shard};
-use crate::table::{MergedScan, OrderedIndex, Record, Scan, SnapshotItems, Table, Unreadable};
+use crate::shard::{HookCursor, Shard};
+use crate::table::{OrderedIndex, Record, Scan, SnapshotItems, Unreadable};
 
 use blocks::BlockIndex;
+use keys::Keys;
 use ordered::OrderedBlocks;
 
 pub use index_builder::IndexBuilder;
@@ -76,9 +76,6 @@ mod frame {
     pub(super) const DECLARED: u64 = 23;
 }
 
-/// The shard's own keys followed by received keys, merged in order with deletions.
-type Keys = MergedScan<Chain<Scan, Scan>>;
-
 /// The writer's position in the state.
 #[derive(Clone, Debug)]
 enum Cursor {
@@ -108,6 +105,8 @@ pub struct Snapshot {
     shard: Shard,
     next: Cursor,
     records: u64,
+    /// Upper bound on the keys that it writes.
+    keys_max: u64,
     /// For an incremental snapshot, the change counter of its base.
     since: Option<u64>,
     /// The keys to write, until `Cursor::Record` takes them.
@@ -133,28 +132,15 @@ impl Snapshot {
     /// Starts a full snapshot of the current state, without copying its keys.
     #[must_use]
     pub fn of(shard: &Shard) -> Self {
-        let none = || Table::default().scan(None);
-        let keys = MergedScan::new(shard.table.scan(ALL).chain(none()), none());
-        Self::with(shard, None, Some(keys))
+        Self::with(shard, None, Some(Keys::all(shard)))
     }
 
     /// Starts an incremental snapshot, based on the one that the shard was [last
     /// saved](Shard::mark_saved) to or loaded from. Returns `None` if a full one is required.
     #[must_use]
     pub fn incremental(shard: &Shard) -> Option<Self> {
-        let DirtyKeys {
-            since,
-            deleted,
-            received,
-        } = shard.dirty.as_ref()?;
-        let own = if shard.is_receiving_keys() {
-            shard.range
-        } else {
-            ALL
-        };
-        let set = shard.table.changed(own, *since).chain(received.scan(ALL));
-        let keys = MergedScan::new(set, deleted.scan(ALL));
-        Some(Self::with(shard, Some(*since), Some(keys)))
+        let since = shard.dirty.as_ref()?.since;
+        Some(Self::with(shard, Some(since), Keys::changed(shard)))
     }
 
     fn with(shard: &Shard, since: Option<u64>, keys: Option<Keys>) -> Self {
@@ -162,6 +148,7 @@ impl Snapshot {
             shard: shard.clone(),
             next: Cursor::Header,
             records: 0,
+            keys_max: keys.as_ref().map_or(0, |it| it.count_max),
             since,
             keys: keys.map(Box::new),
             blocks: None,
@@ -178,6 +165,12 @@ impl Snapshot {
     #[must_use]
     pub fn is_incremental(&self) -> bool {
         self.since.is_some()
+    }
+
+    /// Estimates the share of the keys that the pieces so far contain, from 0 to 1.
+    #[must_use]
+    pub fn progress(&self) -> f64 {
+        (self.records as f64 / self.keys_max.max(1) as f64).min(1.0)
     }
 
     /// Builds an index while the pieces are written.
@@ -228,20 +221,7 @@ impl Snapshot {
     /// Appends the next frame, or returns `false` at the end.
     fn write_frame(&mut self) -> bool {
         loop {
-            if let Cursor::Record(keys) = &mut self.next
-                && let Some((record, is_deleted)) = keys.next()
-            {
-                self.append_key(
-                    if is_deleted {
-                        frame::DELETED
-                    } else {
-                        frame::RECORD
-                    },
-                    &record,
-                );
-                return true;
-            }
-            if self.append_ordered_keys() {
+            if self.append_key() || self.append_ordered_keys() {
                 return true;
             }
             match self.write_next() {
@@ -255,21 +235,35 @@ impl Snapshot {
         }
     }
 
-    /// Appends a key's frame. The record is written directly into the stream, and shifted if its
-    /// length prefix needs more than one byte.
-    fn append_key(&mut self, kind: u64, record: &Record) {
-        let start = self.stream.len();
-        put_varint(&mut self.stream, kind);
-        let at = self.stream.len();
-        self.stream.push(0);
-        record.put(&mut self.stream);
-        put_varint(&mut self.content, (self.stream.len() - at - 1) as u64);
-        self.stream.splice(at..=at, self.content.drain(..));
-        self.records += 1;
-        if let Some(blocks) = &mut self.blocks {
-            let offset = self.position + (start - CHECKSUM_BYTES) as u64;
-            blocks.add(offset, &self.stream[start..], record);
-        }
+    /// Appends a key's frame, if one is next. The record is written directly into the stream, and
+    /// shifted if its length prefix needs more than one byte.
+    fn append_key(&mut self) -> bool {
+        let Cursor::Record(keys) = &mut self.next else {
+            return false;
+        };
+        keys.write_next(|record, is_deleted| {
+            let kind = match is_deleted {
+                true => frame::DELETED,
+                false => frame::RECORD,
+            };
+            let start = self.stream.len();
+            put_varint(&mut self.stream, kind);
+            let at = self.stream.len();
+            self.stream.push(0);
+            record.put(&mut self.stream);
+            let length = self.stream.len() - at - 1;
+            if length < 0x80 {
+                self.stream[at] = length as u8;
+            } else {
+                put_varint(&mut self.content, length as u64);
+                self.stream.splice(at..=at, self.content.drain(..));
+            }
+            self.records += 1;
+            if let Some(blocks) = &mut self.blocks {
+                let offset = self.position + (start - CHECKSUM_BYTES) as u64;
+                blocks.add(offset, &self.stream[start..], record);
+            }
+        })
     }
 
     /// Appends a block of ordered keys, if one is next.

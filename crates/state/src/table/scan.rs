@@ -133,6 +133,31 @@ impl Scan {
         None
     }
 
+    /// The record that `next` would return, without the cost of cloning it.
+    pub(crate) fn current(&mut self) -> Option<&Record> {
+        let range = self.range?;
+        while !(range.contains(self.next_hash(range)?) && self.is_at_match()) {
+            self.step(range);
+        }
+        let level = self.levels.last()?;
+        match &level.node {
+            Node::Leaf(records) => records.get(level.next),
+            _ => None,
+        }
+    }
+
+    /// Moves past the record that [`current`](Self::current) has returned.
+    pub(crate) fn pass(&mut self) {
+        if let Some(level) = self.levels.last_mut() {
+            level.next += 1;
+        }
+    }
+
+    fn is_at_match(&self) -> bool {
+        let is_in_leaf = |level: &Level| matches!(level.node, Node::Leaf(_));
+        self.levels.last().is_some_and(is_in_leaf) && self.may_match_next()
+    }
+
     /// Advances to the next record or evicted leaf without I/O. Returns a lower bound on its hash.
     fn next_hash(&mut self, range: HashRange) -> Option<u32> {
         loop {
