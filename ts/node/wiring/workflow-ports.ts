@@ -48,6 +48,12 @@ const SHARD_READ_CALL: CallSettings = {
   retryInterval: 0,
 };
 
+/** From this size on, a sender gains from a limit on tombstones that grows with its keys. */
+const LARGE_SHARD_KEYS = 400_000;
+const LARGE_TRANSFERS_LEVEL = 4;
+
+type BeginCommand = Extract<ShardCommand, { type: "begin" }>;
+
 /** Implements `WorkflowPorts` with the node's client, fleet state and replicas. */
 export class NodeWorkflowPorts implements WorkflowPorts {
   readonly node: number;
@@ -185,7 +191,8 @@ export class NodeWorkflowPorts implements WorkflowPorts {
   }
 
   async shardCommand(group: number, command: ShardCommand): Promise<ShardReply | Refusal> {
-    const reply = isStep(command) ? await this.steps.carryOut(group, command) : undefined;
+    const step = command.type === "begin" ? await this.sizedFor(group, command) : command;
+    const reply = isStep(step) ? await this.steps.carryOut(group, step) : undefined;
     if (reply !== undefined) return reply;
     try {
       return (await this.core.command(group, command)) as ShardReply;
@@ -194,6 +201,16 @@ export class NodeWorkflowPorts implements WorkflowPorts {
       if (refusal === undefined) throw error;
       return refusal;
     }
+  }
+
+  /** Marks the transfer of a large shard, unless a member runs 0.4.0, which would misread that. */
+  private async sizedFor(group: number, begin: BeginCommand): Promise<BeginCommand> {
+    const { features } = this.core;
+    const shards = [...this.directory().keyspaces.values()].flatMap(({ shards }) => shards);
+    const keys = shards.find((shard) => shard.group === group)?.statistics?.keys ?? 0;
+    if (keys < LARGE_SHARD_KEYS || !features.isSupported(LARGE_TRANSFERS_LEVEL)) return begin;
+    await features.require(LARGE_TRANSFERS_LEVEL);
+    return { ...begin, isLarge: true };
   }
 
   async shardRead(group: number, read: ShardRead): Promise<ShardReadReply | Refusal> {

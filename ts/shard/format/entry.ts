@@ -514,6 +514,7 @@ function writeStep(w: Writer, step: StepCommand): void {
       writeVarint(w, step.start);
       writeVarint(w, step.end);
       writeVarint(w, step.type === "expect" ? step.from : step.to);
+      if (step.type === "begin" && step.isLarge) writeVarint(w, 1);
       break;
     case "install":
       writeVarint(w, step.entries.length);

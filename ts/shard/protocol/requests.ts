@@ -51,7 +51,13 @@ export type ShardCommand =
   | ({ readonly type: "placeSpooled"; readonly id: string; readonly length: number } & ConflictRule)
   | ({ readonly type: "allWithin"; readonly argument: unknown } & HashRange)
   | ExpectCommand
-  | ({ readonly type: "begin"; readonly transfer: number; readonly to: number } & HashRange)
+  | ({
+      readonly type: "begin";
+      readonly transfer: number;
+      readonly to: number;
+      /** Lets the sender's limit on tombstones grow with its keys. Needs feature level 4. */
+      readonly isLarge?: true;
+    } & HashRange)
   | { readonly type: "install"; readonly transfer: number; readonly entries: Uint8Array }
   | { readonly type: "handOver"; readonly transfer: number }
   | { readonly type: "open"; readonly transfer: number; readonly certificate: HandoffCertificate }

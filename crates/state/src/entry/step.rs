@@ -42,6 +42,8 @@ pub enum Step<'a> {
     Expect(Transfer),
     /// Sender: starts recording tombstones for the range.
     Begin(Transfer),
+    /// Like `Begin`, with a limit on tombstones that grows with the shard. Needs feature level 4.
+    BeginLarge(Transfer),
     /// Receiver: adds copied keys to the buffer.
     Install {
         /// Number of the transfer.
@@ -122,6 +124,9 @@ const FINISH: u64 = 27;
 const ABORT: u64 = 29;
 const ADOPT: u64 = 35;
 
+/// Follows the transfer in [`Step::BeginLarge`].
+const LARGE: u64 = 1;
+
 impl<'a> Call<'a> {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         put_varint(out, self.session.into());
@@ -186,6 +191,11 @@ impl<'a> Step<'a> {
                 transfer.put(out);
                 return BEGIN;
             }
+            Self::BeginLarge(transfer) => {
+                transfer.put(out);
+                put_varint(out, LARGE);
+                return BEGIN;
+            }
             _ => put_varint(out, self.transfer()),
         }
         match self {
@@ -215,11 +225,11 @@ impl<'a> Step<'a> {
         }
         if kind <= BEGIN {
             let transfer = Transfer::read(reader)?;
-            let is_begin = kind == BEGIN;
-            return Ok(Some(if is_begin {
-                Self::Begin(transfer)
-            } else {
-                Self::Expect(transfer)
+            return Ok(Some(match kind {
+                EXPECT => Self::Expect(transfer),
+                _ if reader.is_empty() => Self::Begin(transfer),
+                _ if reader.varint()? == LARGE => Self::BeginLarge(transfer),
+                _ => return Err(Malformed("a transfer has an unknown mode")),
             }));
         }
         let transfer = reader.varint()?;
@@ -252,7 +262,7 @@ impl<'a> Step<'a> {
     #[must_use]
     pub fn transfer(&self) -> u64 {
         match *self {
-            Self::Expect(Transfer { number, .. }) | Self::Begin(Transfer { number, .. }) => number,
+            Self::Expect(it) | Self::Begin(it) | Self::BeginLarge(it) => it.number,
             Self::Install { transfer, .. }
             | Self::HandOff { transfer }
             | Self::Open { transfer, .. }

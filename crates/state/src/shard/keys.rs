@@ -7,7 +7,7 @@ use crate::table::{OrderedIndex, Record};
 
 use super::{Answer, Shard, Status};
 
-/// A sender aborts its transfer when it holds more tombstones than this.
+/// A sender aborts its transfer when it holds more tombstones than this, unless it is large.
 pub(crate) const TOMBSTONES_MAX: u64 = if cfg!(test) { 100 } else { 100_000 };
 
 impl Shard {
@@ -34,7 +34,7 @@ impl Shard {
         }
         self.tombstones.put(record.tombstone(self.changes));
         // Bounds memory when keys are created and deleted faster than they are copied.
-        if self.tombstones.keys() > TOMBSTONES_MAX {
+        if self.tombstones.keys() > self.tombstones_max() {
             self.abort_sending();
         }
         Some(record)

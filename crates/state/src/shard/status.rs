@@ -23,6 +23,8 @@ pub enum Status {
         transfer: Transfer,
         /// The change counter when the transfer began.
         since: u64,
+        /// Whether it began with [`Step::BeginLarge`](crate::Step::BeginLarge).
+        is_large: bool,
     },
     /// A sender that no longer owns the range, but keeps its keys until the receiver has opened it.
     HandedOff {
@@ -116,8 +118,12 @@ impl Status {
         match self {
             Self::Uninitialised => put_varint(out, 0),
             Self::Serving => put_varint(out, 1),
-            Self::Copying { transfer, since } => {
-                put_varint(out, 2);
+            Self::Copying {
+                transfer,
+                since,
+                is_large,
+            } => {
+                put_varint(out, if *is_large { 9 } else { 2 });
                 transfer.put(out);
                 put_varint(out, *since);
             }
@@ -155,9 +161,10 @@ impl Status {
         Ok(match reader.varint()? {
             0 => Self::Uninitialised,
             1 => Self::Serving,
-            2 => Self::Copying {
+            tag @ (2 | 9) => Self::Copying {
                 transfer: Transfer::read(reader)?,
                 since: reader.varint()?,
+                is_large: tag == 9,
             },
             tag @ (3 | 7 | 8) => {
                 let (transfer, since) = (Transfer::read(reader)?, reader.varint()?);

@@ -14,6 +14,7 @@ use crate::guards::{Guard, is_enabled};
 use crate::sessions::HandoffSize;
 use crate::table::{MergedScan, Unreadable};
 
+use super::keys::TOMBSTONES_MAX;
 use super::{Rejection, Reply, Shard, Status, TransferOutcome};
 
 /// Default key limit of a copy batch, which the receiver applies without yielding.
@@ -21,6 +22,9 @@ const COPY_BATCH_KEYS: u64 = 512;
 
 /// Large copy batches may hold one key for each this many requested bytes.
 const COPIED_KEY_BYTES: u64 = 128;
+
+/// A large sender holds one tombstone for this many keys, since its copy takes longer too.
+const KEYS_PER_TOMBSTONE: u64 = 4;
 
 /// A batch of keys for the receiver of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,11 +113,12 @@ impl Shard {
         size
     }
 
-    pub(super) fn begin(&mut self, transfer: Transfer) -> Reply {
+    pub(super) fn begin(&mut self, transfer: Transfer, is_large: bool) -> Reply {
         match &self.status {
             Status::Copying {
                 transfer: current,
                 since,
+                ..
             }
             | Status::HandedOff {
                 transfer: current,
@@ -137,6 +142,7 @@ impl Shard {
         self.status = Status::Copying {
             transfer,
             since: self.changes,
+            is_large,
         };
         Reply::Begun {
             since: self.changes,
@@ -152,7 +158,9 @@ impl Shard {
             } if transfer.number == number => {
                 return Reply::HandedOff(Arc::clone(certificate));
             }
-            Status::Copying { transfer, since } if transfer.number == number => (*transfer, *since),
+            Status::Copying {
+                transfer, since, ..
+            } if transfer.number == number => (*transfer, *since),
             _ => return self.reject_for_status(),
         };
         if self.has_transactions() && is_enabled(Guard::Drained) {
@@ -192,6 +200,16 @@ impl Shard {
             None => Status::Drained { to: transfer.peer },
         };
         self.end(number, TransferOutcome::Completed)
+    }
+
+    /// The number of tombstones above which the transfer is aborted.
+    pub(super) fn tombstones_max(&self) -> u64 {
+        match self.status {
+            Status::Copying { is_large: true, .. } => {
+                TOMBSTONES_MAX.max(self.table.keys() / KEYS_PER_TOMBSTONE)
+            }
+            _ => TOMBSTONES_MAX,
+        }
     }
 
     /// Aborts a transfer that has not been handed off.

@@ -14,7 +14,8 @@ impl Shard {
         }
         match step {
             Step::Expect(transfer) => self.expect(*transfer),
-            Step::Begin(transfer) => self.begin(*transfer),
+            Step::Begin(transfer) => self.begin(*transfer, false),
+            Step::BeginLarge(transfer) => self.begin(*transfer, true),
             Step::Install { transfer, keys } => self.install(*transfer, keys),
             Step::HandOff { transfer } => self.hand_off(*transfer, index),
             Step::Open {

@@ -176,7 +176,8 @@ fn step() -> impl Strategy<Value = Section<'static>> {
     });
     let step = prop_oneof![
         transfer.clone().prop_map(Step::Expect),
-        transfer.prop_map(Step::Begin),
+        transfer.clone().prop_map(Step::Begin),
+        transfer.prop_map(Step::BeginLarge),
         (number(), bytes(0..20)).prop_map(|(transfer, keys)| Step::Install { transfer, keys }),
         number().prop_map(|transfer| Step::HandOff { transfer }),
         (number(), certificate()).prop_map(|(transfer, certificate)| Step::Open {

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
+use crate::encoding::Reader;
 use crate::shard::{PARKED_BYTES_MAX, PARKED_COMMANDS_MAX, PARKED_TIME_MS_MAX, TOMBSTONES_MAX};
 use crate::{
     Amount, Answer, ApplyResult, Call, Certificate, Change, Command, Effect, Entry, Mutation,
-    Outcome, Rejection, Reply, Section, SessionMark, Shard, Status, Step, Transfer,
+    Outcome, Record, Rejection, Reply, Section, SessionMark, Shard, Status, Step, Transfer,
     TransferOutcome,
 };
 
@@ -263,13 +264,41 @@ fn a_bounded_number_of_commands_is_parked() {
 
 #[test]
 fn a_sender_aborts_when_it_has_too_many_tombstones() {
+    assert_aborts_above(TOMBSTONES_MAX, 0, Step::Begin);
+    assert_aborts_above(TOMBSTONES_MAX, 0, Step::BeginLarge);
+}
+
+#[test]
+fn only_a_large_transfer_holds_more_tombstones_for_more_keys() {
+    assert_aborts_above(TOMBSTONES_MAX, 12 * TOMBSTONES_MAX, Step::Begin);
+    assert_aborts_above(3 * TOMBSTONES_MAX, 12 * TOMBSTONES_MAX, Step::BeginLarge);
+}
+
+/// Creates and deletes keys during a transfer, beside `keys` others.
+fn assert_aborts_above(limit: u64, keys: u64, begin: fn(Transfer) -> Step<'static>) {
     let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
+    for number in 0..keys {
+        let key = (number as u32).to_le_bytes();
+        shard.changes += 1;
+        shard.set(&mut Record {
+            hash: shard.hasher.hash(&key),
+            key: key.as_slice().into(),
+            version: shard.changes,
+            value: b"v".as_slice().into(),
+            size: Amount::ZERO,
+            expires_ms: 0,
+        });
+    }
     let all = Transfer {
         range: HashRange::FULL,
         ..transfer(1)
     };
-    step(&mut shard, Step::Begin(all));
-    for number in 0..=TOMBSTONES_MAX {
+    step(&mut shard, begin(all));
+    let mut stored = Vec::new();
+    shard.status().put(&mut stored);
+    let read = Status::read(&mut Reader::new(&stored));
+    assert_eq!(read.as_ref(), Ok(shard.status()));
+    for number in 0..=limit {
         assert!(matches!(shard.status(), Status::Copying { .. }), "{number}");
         let key = number.to_le_bytes();
         let set = Change::Set {
