@@ -12,10 +12,12 @@ import { quantile } from "../statistics.ts";
 import type { Extent, Measure, Workload } from "../suite.ts";
 
 const CLIENTS = 64;
-/** The shard counts that hold the same keys. A million keys fill one shard of the default policy. */
+/** The shard counts that hold the same keys. */
 const LAYOUTS = [1, 16] as const;
+/** The default policy's limit of 2 GiB, in multiples of a million keys. */
+const LARGEST = 8;
 const POLL_MS = 100;
-const WAIT_MS_MAX = 120_000;
+const WAIT_MS_MAX = 300_000;
 /** The duration of the phase with snapshots only, in round durations. */
 const SNAPSHOT_ROUNDS = 30;
 /** How long the load continues after an operation, to cover its cleanup, in round durations. */
@@ -142,5 +144,21 @@ export const shardSize: Workload = {
       measures.push(...(await measureLayout(join(directory, `${shards}`), shards, extent)));
     }
     return { cases: [], measures };
+  },
+};
+
+export const largestShard: Workload = {
+  name: "largest-shard",
+  title: "the same on the largest shard of the default policy, and on an eighth of it",
+  run: async ({ directory, extent }) => {
+    const small = await measureLayout(join(directory, "small"), 1, extent);
+    const manyKeys = LARGEST * extent.manyKeys;
+    const large = await measureLayout(join(directory, "large"), 1, { ...extent, manyKeys });
+    const ratios = large.flatMap(({ what, values: [tail = 0] }, at): Measure[] => {
+      const values = [tail / (small[at]?.values[0] ?? 0)];
+      const ratio = { what: `${what} vs an eighth of the keys`, unit: "x", values, goal: 2 };
+      return what.endsWith("p99.9") ? [ratio] : [];
+    });
+    return { cases: [], measures: [...small, ...large, ...ratios] };
   },
 };

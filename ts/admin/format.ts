@@ -1,4 +1,5 @@
 /** Human-readable formatting that the CLI and the dashboard's page share. */
+import type { SnapshotView, TransferView } from "./types.ts";
 
 /** An integer with thousands separators. */
 export function count(value: number): string {
@@ -34,4 +35,16 @@ export function largestUnits(seconds: number): (readonly [number, "d" | "h" | "m
 /** Strips the `node-` prefix. Commands accept both forms. */
 export function shortName(node: string): string {
   return node.replace(/^node-/, "");
+}
+
+/** A running transfer, such as `split of kv_0 into kv_67108864: copy, 40 %`. */
+export function transferText({ kind, from, to, step, progress }: TransferView): string {
+  const done = progress === undefined ? "" : `, ${Math.floor(100 * progress)} %`;
+  return `${kind} of ${from} into ${to}: ${step}${done}`;
+}
+
+/** Work on a snapshot, such as `a1 sends a snapshot of kv_0 to b2: 40 %`. */
+export function snapshotText({ group, node, task, to, progress }: SnapshotView): string {
+  const target = to === undefined ? "" : ` to ${shortName(to)}`;
+  return `${shortName(node)} ${task}s a snapshot of ${group}${target}: ${Math.floor(100 * progress)} %`;
 }

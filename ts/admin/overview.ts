@@ -12,7 +12,7 @@ import {
 import { isTransfer } from "../cluster/directory/workflow.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import { isOnProbation } from "../cluster/placement/safety.ts";
-import type { FleetNode } from "../cluster/placement/state.ts";
+import { type FleetNode, groupById } from "../cluster/placement/state.ts";
 import { majority } from "../cluster/placement/targets.ts";
 import { shardBytesMax } from "../cluster/planner/split-thresholds.ts";
 import { damageProblems } from "./diagnostics/damage.ts";
@@ -38,6 +38,7 @@ import type {
   NodeView,
   SchedulesView,
   ShardInformation,
+  SnapshotView,
   StatusView,
   StoredBytes,
   TopView,
@@ -152,7 +153,8 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     load: sum("load"),
     storage: storageOf(nodes),
     ...(ports.hasDirectory && fullestShardOf(ports.directory(), found.reports)),
-    transfers: ports.hasDirectory ? transferViews(ports.directory()) : [],
+    transfers: ports.hasDirectory ? transferViews(ports.directory(), found.reports) : [],
+    snapshots: snapshotViews(ports, found.reports),
     decisions: ports.hasDirectory ? decisionViews(ports.directory()) : [],
     busyShards: [...found.reports.values()].flatMap((report) => report?.busyShards ?? []),
     schedules,
@@ -305,17 +307,33 @@ function byteRatiosOf(reports: ReportsByNode): Map<number, number> {
 }
 
 /** Transfers in progress, oldest first. */
-export function transferViews(directory: DirectoryState): TransferView[] {
+export function transferViews(directory: DirectoryState, reports?: ReportsByNode): TransferView[] {
+  const copied = new Map(
+    [...(reports?.values() ?? [])].flatMap((it) => [...(it?.copyProgress ?? [])]),
+  );
   return [...directory.workflows.values()]
     .filter(isTransfer)
-    .map(({ kind, keyspace, sender, receiver, step, startedAt }) => ({
+    .map(({ id, kind, keyspace, sender, receiver, step, startedAt }) => ({
       kind,
       keyspace,
       step,
       from: sender.name,
       to: receiver.name,
       since: new Date(startedAt).toISOString(),
+      ...(step === "copy" && copied.has(id) && { progress: copied.get(id) }),
     }));
+}
+
+function snapshotViews(ports: AdminPorts, reports: ReportsByNode): SnapshotView[] {
+  return [...reports].flatMap(([node, report]) =>
+    (report?.snapshots ?? []).map(({ group, task, to, done }) => ({
+      group: groupById(ports.fleet(), group)?.name ?? `group ${group}`,
+      node: ports.nameOf(node),
+      task,
+      ...(to !== 0 && { to: ports.nameOf(to) }),
+      progress: done,
+    })),
+  );
 }
 
 function decisionViews({ keyspaces }: DirectoryState): DecisionView[] {

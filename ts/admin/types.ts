@@ -22,6 +22,20 @@ export interface TransferView {
   readonly step: string;
   /** When it began, in ISO 8601. */
   readonly since: string;
+  /** During `copy`, the share of the keys that has been copied, from 0 to 1. */
+  readonly progress?: number | undefined;
+}
+
+/** A large snapshot that a node is working on. */
+export interface SnapshotView {
+  readonly group: string;
+  readonly node: string;
+  /** A new or lagging replica is sent a snapshot, and then loads it. */
+  readonly task: "write" | "send" | "load";
+  /** The node that it is sent to. */
+  readonly to?: string | undefined;
+  /** An estimate, from 0 to 1. */
+  readonly progress: number;
 }
 
 /** A summary of the cluster's health. */
@@ -60,6 +74,8 @@ export interface StatusView {
   /** The shard that is nearest to the automatic policy's byte limit, if any has that policy. */
   readonly fullestShard?: (StoredBytes & { readonly name: string }) | undefined;
   readonly transfers: readonly TransferView[];
+  /** 0.4.0 omits them. */
+  readonly snapshots?: readonly SnapshotView[];
   /** The automatic policy's latest changes, oldest first. */
   readonly decisions: readonly DecisionView[];
   /** Up to ten full or busy shards that stay as they are, and why. 0.4.0 omits them. */

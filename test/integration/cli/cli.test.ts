@@ -1,13 +1,15 @@
 /** The built CLI against the admin server of an in-process node. */
 import { type AddressInfo, createServer } from "node:net";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { openStore, type RaftKVNode, type StatusView } from "../../../ts/index.ts";
+import { NodeWorkflowPorts } from "../../../ts/node/wiring/workflow-ports.ts";
 import type { CliCommand } from "../../../ts/tools/cli/command.ts";
 import { COMMANDS_BY_SECTION } from "../../../ts/tools/cli/commands.ts";
 import { usageOf } from "../../../ts/tools/cli/usage.ts";
 import { openStream, waitForView } from "../dashboard/support/stream.ts";
 import { freeAddresses, startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { coreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
 import { waitForPlacement } from "../node/support/placement.ts";
@@ -134,6 +136,38 @@ describe("on a node", () => {
     const { output, code } = await run("status");
     expect(output).toContain(`= counts_0 stays as it is: ${reason}\n`);
     expect(code).toBe(0);
+  });
+
+  test("status and the dashboard show the progress of copies and snapshots", async () => {
+    const { node, run } = await openNode();
+    const store = await openStore({ kv: node.kv, policy: { maxShards: 2 } });
+    await store.setMany(Array.from({ length: 2_000 }, (_, key) => [key, "x".repeat(200)]));
+    const { engine, nodeId } = coreOf(node);
+    const { id: group } = coreOf(node).group("store_0")!;
+    vi.spyOn(engine, "snapshotProgress").mockReturnValue([
+      { group, task: "send", to: nodeId, done: 0.405 },
+    ]);
+    // Stops the copy before its second chunk.
+    const { shardRead } = NodeWorkflowPorts.prototype;
+    let [chunks, resume] = [0, () => {}];
+    const resumed = new Promise<void>((resolve) => (resume = resolve));
+    const spy = vi.spyOn(NodeWorkflowPorts.prototype, "shardRead");
+    onTestFinished(() => spy.mockRestore());
+    spy.mockImplementation(async function (this: NodeWorkflowPorts, group, read) {
+      if (read.type === "chunk" && ++chunks > 1) await resumed;
+      return shardRead.call(this, group, read);
+    });
+    const split = node.fleet.admin.split("store_0");
+    const { address } = await node.fleet.dashboard({ port: 0 });
+    await waitForView(address, ({ transfers, snapshots }) => {
+      const progress = transfers?.[0]?.progress ?? 0;
+      return progress > 0 && progress < 1 && snapshots?.[0]?.group === "store_0";
+    });
+    const { output } = await run("status");
+    expect(output).toMatch(/^~ split of store_0 into store_\d+: copy, \d+ %$/m);
+    expect(output).toMatch(/^~ (\S+) sends a snapshot of store_0 to \1: 40 %$/m);
+    resume();
+    await split;
   });
 
   test("schedules are listed and appear in status", async () => {

@@ -5,8 +5,10 @@ import type {
   ClientsView,
   NodeView,
   SchedulesView,
+  SnapshotView,
   StoredBytes,
   TransactionsView,
+  TransferView,
 } from "../types.ts";
 
 /** The size of the hash space. */
@@ -198,6 +200,8 @@ export interface NodeState {
   /** As in `status`. The view lists them among its events. */
   readonly decisions?: readonly { readonly at: string; readonly text: string }[];
   /** As in `status`. 0.4.0 omits them. */
+  readonly transfers?: readonly TransferView[];
+  readonly snapshots?: readonly SnapshotView[];
   readonly busyShards?: readonly Readonly<Record<"keyspace" | "shard" | "reason", string>>[];
   readonly nodes: readonly NodeSummary[];
   /** The serving node's memory and disk bytes and cache hit ratio. */

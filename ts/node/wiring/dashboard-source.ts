@@ -112,6 +112,8 @@ class NodeDashboardView implements DashboardNode {
       groups: [...groups].sort((a, b) => rank(a) - rank(b)).slice(0, DASHBOARD_GROUPS_MAX),
       ...keyspacesOf(keyspaces, groups, reports, outage),
       decisions: status.decisions ?? [],
+      transfers: status.transfers,
+      snapshots: status.snapshots ?? [],
       busyShards: status.busyShards ?? [],
       loadInterval: core.settings.statsCollectionInterval,
       queues: this.jobRates.summarize(

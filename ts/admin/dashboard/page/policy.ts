@@ -1,4 +1,5 @@
 /** The part of a keyspace's page that explains its shards. */
+import { snapshotText, transferText } from "../../format.ts";
 import type { KeyspaceSummary, View } from "../types.ts";
 import { byId, createElement, KeyedList, makeScrollable, setText } from "./dom.ts";
 import { moment, policyText, withHosts } from "./format.ts";
@@ -24,6 +25,11 @@ export class Policy {
     const decisions = [...decided, ...moves].sort((a, b) => a.at - b.at);
     const busy = (view.busyShards ?? []).filter(({ keyspace }) => keyspace === name);
     const reasons = busy.map(({ shard, reason }) => `${shard} stays as it is: ${reason}.`);
+    const work = [
+      ...(view.transfers ?? []).filter(({ keyspace }) => keyspace === name).map(transferText),
+      ...(view.snapshots ?? []).filter(({ group }) => isShardOf(name, group)).map(snapshotText),
+    ];
+    if (work.length > 0) reasons.unshift(`In progress: ${work.join("; ")}.`);
     setText(byId("busy-shards"), withHosts(reasons.join(" "), view));
     const rule = policyText(policy, view.loadInterval);
     setText(byId("policy"), decisions.length === 0 ? rule : `${rule} Latest changes:`);
@@ -37,6 +43,11 @@ export class Policy {
       },
     );
   }
+}
+
+/** A shard's name is that of its keyspace, an underscore and its first hash. */
+function isShardOf(keyspace: string, group: string): boolean {
+  return group.slice(0, group.lastIndexOf("_")) === keyspace;
 }
 
 function decisionPart() {

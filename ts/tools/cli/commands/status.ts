@@ -1,4 +1,5 @@
 /** `raft-kv status` */
+import { snapshotText, transferText } from "../../../admin/format.ts";
 import type {
   CallsView,
   ClientsView,
@@ -76,9 +77,8 @@ export const status: CliCommand = {
     for (const [name, ...text] of rows) screen.line(`${name.padEnd(10)} `, ...text);
     for (const problem of view.problems) screen.line(screen.paint(`! ${problem}`, "red"));
     for (const warning of view.warnings ?? []) screen.line(screen.paint(`! ${warning}`, "yellow"));
-    for (const { kind, from, to, step } of view.transfers) {
-      screen.line(screen.paint(`~ ${kind} of ${from} into ${to}: ${step}`, "yellow"));
-    }
+    const work = [...view.transfers.map(transferText), ...(view.snapshots ?? []).map(snapshotText)];
+    for (const text of work) screen.line(screen.paint(`~ ${text}`, "yellow"));
     for (const [keyspace, progress] of Object.entries(view.indexing ?? {})) {
       const text = `~ ordered index of ${keyspace}: ${Math.floor(100 * progress)} %`;
       screen.line(screen.paint(text, "yellow"));

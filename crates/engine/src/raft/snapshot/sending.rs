@@ -38,7 +38,11 @@ struct Outgoing {
 impl Outgoing {
     fn read(&mut self) -> io::Result<Option<Bytes>> {
         let piece = self.snapshot.read()?;
-        let done = |bytes| bytes / self.stored_bytes as f64;
+        let done = |bytes| match &self.snapshot {
+            MergedSnapshot::File(_) => bytes / self.stored_bytes as f64,
+            // Merged layers are smaller than their files.
+            MergedSnapshot::Layers(merged) => merged.progress(),
+        };
         Ok(piece.inspect(|piece| self.meter.add(piece, done)))
     }
 }

@@ -66,8 +66,10 @@ pub(in crate::raft) fn write_state(
     let failed = |error: Unreadable| JournalError::Failed {
         what: error.to_string(),
     };
+    let meter = (replica.snapshots.progress).start(replica.id, SnapshotTask::Write);
     while let Some(piece) = snapshot.next_piece().map_err(failed)? {
         writer.write(&piece)?;
+        meter.add(&piece, |_| snapshot.progress());
     }
     if (snapshot.is_incremental() || replica.snapshots.is_large(writer.bytes()))
         && let Some(index) = snapshot.index()
