@@ -142,6 +142,20 @@ it("a format 8 directory keeps its packed jobs", async () => {
   expect(jobs).toMatchObject(["first", "second", "third"].map((id) => ({ id, data })));
 });
 
+it("a format 10 directory keeps a retried job's place and id, and the id of an enqueued job", async () => {
+  const { kv } = await open(storedDirectory(10));
+  const queue = await openQueue("returned", { kv });
+  await kv
+    .atomic()
+    .command(...queue.addCommand("later", { id: "enqueued" }))
+    .commit();
+  expect((await queue.list("waiting")).jobs).toMatchObject([
+    { id: "2", data: "waiting" },
+    { id: "1", data: "returned" },
+    { id: "enqueued", data: "first" },
+  ]);
+});
+
 it.each([9, 10])(
   "a format %i directory keeps a queue's policy, limits, failures and timeouts",
   async (format) => {

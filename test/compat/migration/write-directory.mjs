@@ -61,6 +61,8 @@ async function fill(dataDir) {
   await leaveControlledJobs(await openQueue("controlled", { kv: node.kv }));
   while (readFileSync(join(dataDir, "format"), "utf8").trim() !== "10") await sleep(50);
   await queue.add({ at: new Date(0) }, { id: "third" });
+  const open = (/** @type {string} */ name) => openQueue(name, { kv: node.kv });
+  await leaveReturnedJob(node, await open("returned"), await open("unused"));
   await leaveTransactions(node, files);
   await leavePuts(node, await openStore({ kv: node.kv }));
 }
@@ -90,6 +92,22 @@ async function leaveControlledJobs(queue) {
   await new Promise((resolve) => worker.on("failed", resolve));
   await worker.close();
   await queue.add(null, { id: "hangs", attempts: 1, timeout: 50 });
+}
+
+/**
+ * Leaves a renumbered job, and one under the inbox key of its id.
+ * @param {import("raft-kv").RaftKVNode} node
+ * @param {import("raft-kv/parts").Queue} queue
+ * @param {import("raft-kv/parts").Queue} other
+ */
+async function leaveReturnedJob({ kv }, queue, other) {
+  await queue.addMany([{ data: "returned" }, { data: "waiting" }]);
+  await queue.cancel("1");
+  await queue.retry("1");
+  // Only the other queue's handle looks for the job afterwards.
+  const { keyspace } = Reflect.get(queue, "store");
+  const [, key, command] = other.addCommand("first", { id: "enqueued" });
+  await kv.atomic().command(keyspace, key, command).commit();
 }
 
 /**
