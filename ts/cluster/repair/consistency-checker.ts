@@ -36,6 +36,8 @@ interface LastCheck {
   changes: number;
   /** Forces another check even if nothing changes. */
   again: boolean;
+  /** When the group was last found unchanged. */
+  unchangedAt?: number;
 }
 
 /**
@@ -98,9 +100,15 @@ export class ConsistencyChecker {
     if (!replica.leading || !replica.whole) return false;
     const compared = this.compared.get(replica);
     if (compared === undefined) return true;
-    const { term, changes, again } = compared;
-    if (!again && term === replica.term && changes === replica.changes) return false;
-    return this.ports.now() - compared.at >= this.ports.interval;
+    const [now, { interval }] = [this.ports.now(), this.ports];
+    if (now - compared.at < interval) return false;
+    const { term, changes, again, unchangedAt = Number.NEGATIVE_INFINITY } = compared;
+    if (again || term !== replica.term) return true;
+    // Reading `changes` is a native call, which adds up over many idle groups.
+    if (now - unchangedAt < interval / 3) return false;
+    if (changes !== replica.changes) return true;
+    compared.unchangedAt = now;
+    return false;
   }
 
   private pump(): void {

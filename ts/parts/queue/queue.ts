@@ -214,7 +214,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
   /**
    * Prepares a job to be added by a transaction, so that it exists if and only if the transaction
    * commits. Spread the result into `command` of `kv.atomic()` or `kv.transaction()`. The command
-   * returns the job's id, which is a UUID unless you pass one, and conflicts with nothing. A job with
+   * returns the job's id, which is a UUID unless you pass one, and conflicts only over that id. A job with
    * a duplicate id is dropped without failing the transaction, so prepare each job separately.
    *
    * @param data - Any storable value of up to 1 MiB. It is copied.
