@@ -69,7 +69,8 @@ impl Engine {
     }
 
     /// Proposes an entry encoded by the host. An `EntryApplied` or `EntryFailed` event with the
-    /// same `number` reports the outcome.
+    /// same `number` reports the outcome. It fails
+    /// unless this node leads in the term of the last [`Self::host_ready`].
     pub fn propose(&self, group: u32, number: u64, entry: &[u8]) {
         let Some(open) = self.0.find(group) else {
             let unknown = false;
@@ -86,8 +87,10 @@ impl Engine {
             .host_commands
             .swap(0, std::sync::atomic::Ordering::Relaxed);
         let paced = self.0.proposer.begin_entry(&open, Writer::Host, commands);
+        let term = open.replica.lease.host_term();
         open.written.lock().push(HostEntry {
             number,
+            term,
             stored,
             paced,
         });

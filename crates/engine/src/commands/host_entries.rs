@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use openraft::errors::ClientWriteError;
+use openraft::impls::leader_id_adv::LeaderId;
 use openraft::raft::ClientWriteResult;
 use raft_kv_state::Entry;
 
@@ -42,7 +43,12 @@ impl Proposer {
                 .entries_proposed
                 .fetch_add(1, Ordering::Relaxed);
             let callback = Callback::new(move |result| reporter.report(result));
-            let proposed = raft.client_write_ff(Commands(entry.stored.freeze()), Some(callback));
+            let leader = LeaderId {
+                term: entry.term,
+                node_id: replica.node,
+            };
+            let request = raft.write(Commands(entry.stored.freeze()));
+            let proposed = request.responder(callback).with_leader(leader);
             // If the group has stopped, dropping the callback notifies the host.
             if proposed.await.is_err() {
                 tracing::debug!(group = group.id, "proposed to a group that has stopped");

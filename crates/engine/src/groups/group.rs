@@ -17,6 +17,8 @@ use crate::world::InjectedBugs;
 pub(crate) struct HostEntry {
     /// The host's correlation id.
     pub(crate) number: u64,
+    /// The only term in which it may be appended. In a later one, another leader may have come between.
+    pub(crate) term: u64,
     /// Reserved header space, followed by the entry.
     pub(crate) stored: BytesMut,
     pub(crate) paced: PacedEntry,

@@ -78,6 +78,8 @@ struct State {
     role: Role,
     /// The host has applied all entries of earlier terms.
     ready: bool,
+    /// The last term in which the host has reported that, or 0.
+    host_term: u64,
     /// The target of a leadership transfer. Revokes the lease for the rest of the term.
     transferee: Option<u64>,
     /// The voter sets; two during joint consensus.
@@ -130,6 +132,7 @@ impl Lease {
         let state = State {
             role: Role::Following,
             ready: false,
+            host_term: 0,
             transferee: None,
             voters: Vec::new(),
             acknowledged: FxHashMap::default(),
@@ -332,9 +335,15 @@ impl Lease {
         matches!(state.role, Role::Leading(_)) && state.ready && state.transferee.is_none()
     }
 
+    /// The term in which the host believes that it leads.
+    pub(crate) fn host_term(&self) -> u64 {
+        self.state.lock().host_term
+    }
+
     /// Records that the host has applied all entries committed before `term`.
     pub(crate) fn host_ready(&self, term: u64) {
         let mut state = self.state.lock();
+        state.host_term = term;
         if state.role == Role::Leading(term) {
             state.ready = true;
             self.publish(&state);

@@ -54,8 +54,22 @@ async function startShard() {
     await leader.collector.until(() => applied() > before);
   };
   const hashOf = (key: number) => engine.hashKey(1, Uint8Array.of(key))!.hash;
-  return { engine, lease, covered, remove, hashOf };
+  return { engine, leader, lease, covered, remove, hashOf };
 }
+
+test("a host's entry is appended only in the term that the host has seen", async () => {
+  const { leader } = await startShard();
+  const { engine, collector } = leader;
+  const term = collector.of(EVENT_TYPE.leaderReady).at(-1)!.words[0]!;
+  const entry = Uint8Array.of(2, 1, 0, 0);
+  engine.hostReady(GROUP, term - 1, 0);
+  engine.propose(GROUP, 1, entry, entry.length);
+  await collector.until(() => collector.of(EVENT_TYPE.entryFailed).length > 0);
+  expect(collector.of(EVENT_TYPE.entryApplied)).toEqual([]);
+  engine.hostReady(GROUP, term, 0);
+  engine.propose(GROUP, 2, entry, entry.length);
+  await collector.until(() => collector.of(EVENT_TYPE.entryApplied).length > 0);
+});
 
 test("a committed write invalidates the stamps of its key only", async () => {
   const { lease, covered, remove, hashOf } = await startShard();
