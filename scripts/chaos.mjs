@@ -4,7 +4,8 @@
  * ```
  * npm run test:chaos -- [--seconds N] [--seed N] [--nodes N] [--rounds N]
  *                       [--faults "kill,leave"] [--against FOLDER]
- *                       [--local-reads | --client-reads | --transactions | --queue | --disasters]
+ *                       [--local-reads | --client-reads | --transactions | --queue | --indexes |
+ *                        --disasters]
  * ```
  *
  * With `--against`, processes start on an earlier checkout's build and are upgraded one by one.
@@ -12,6 +13,7 @@
  * With `--client-reads`, a client and the processes of a shared node do, with one and three voters.
  * With `--transactions`, the load is transactions, whose histories Porcupine judges. It needs Go.
  * With `--queue`, workers run behind a backlog while transactions add jobs.
+ * With `--indexes`, keys race for unique terms, and every index is compared with a scan.
  * With `--disasters`, clusters instead lose their majority permanently and are recovered.
  */
 import { resolve } from "node:path";
@@ -30,13 +32,14 @@ const { values } = parseArgs({
     "client-reads": { type: "boolean" },
     transactions: { type: "boolean" },
     queue: { type: "boolean" },
+    indexes: { type: "boolean" },
     disasters: { type: "boolean" },
     rounds: { type: "string", default: "1" },
   },
 });
 
 await script(async () => {
-  const loads = ["local-reads", "client-reads", "transactions", "queue"];
+  const loads = ["local-reads", "client-reads", "transactions", "queue", "indexes"];
   const unused = ["seconds", "nodes", "faults", "against", ...loads].find((name) => name in values);
   if (values.disasters && unused !== undefined)
     throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
@@ -70,6 +73,7 @@ function testName() {
   if (values.disasters) return "disasters";
   if (values.transactions) return "transactions.long";
   if (values.queue) return "queue.long";
+  if (values.indexes) return "indexes.long";
   if (values["client-reads"]) return "client-reads";
   return values["local-reads"] ? "local-reads" : "chaos";
 }

@@ -48,6 +48,8 @@ export interface Settings {
   readonly transactions?: boolean;
   /** Adds a queue with a backlog to a lighter single-key load, and finishes the round. */
   readonly queue?: boolean;
+  /** Adds races for unique terms, and compares every index with a scan after each fault. */
+  readonly indexes?: boolean;
   say(line: string): void;
 }
 
@@ -249,13 +251,14 @@ class Run implements ChaosCluster {
   }
 
   private async work(node: ChaosNode): Promise<void> {
-    const { nodes, localReads, transactions, queue } = this.settings;
+    const { nodes, localReads, transactions, queue, indexes } = this.settings;
     const isServing = node.index < nodes;
     const reads = isServing ? READ_HEAVY_WORK : FORWARDING_WORK;
-    const mix = { ...(localReads && reads), ...((transactions || queue) && LIGHT_WORK) };
+    const mix = { ...(localReads && reads), ...((transactions || queue || indexes) && LIGHT_WORK) };
     await node.call("work", { ...WORK, ...mix, callOptions: CALL_OPTIONS });
     if (transactions) await node.call("transact", this.transactionFiles()[node.index], !isServing);
     if (queue && isServing) await node.call("useQueue", this.queueFiles()[node.index]);
+    if (indexes) await node.call("useIndexes", !isServing);
   }
 
   private queueFiles(): string[] {
@@ -344,7 +347,7 @@ class Run implements ChaosCluster {
     });
     const start = performance.now();
     const progress = () => (performance.now() - start) / (seconds * 1000);
-    const finishesRound = this.hasLocalReads || this.settings.queue === true;
+    const finishesRound = this.hasLocalReads || this.settings.queue || this.settings.indexes;
     let left: Fault[] = [];
     let isUpgrading = false;
     while (progress() < 1 || isUpgrading || (finishesRound && left.length > 0)) {
@@ -387,6 +390,18 @@ class Run implements ChaosCluster {
   private async checkRecovery(after: string): Promise<void> {
     await this.waitForRecovery(after);
     await checkProgress(this.nodes, `after: ${after}`);
+    if (this.settings.indexes) await this.compareIndexes(after);
+  }
+
+  /** Stops the writers, compares the indexes, and changes the keyspaces' number of shards. */
+  private async compareIndexes(after: string): Promise<void> {
+    const [first] = this.nodes as [ChaosNode];
+    const counts = await Promise.all(this.nodes.map((node) => node.call("stopIndexWork")));
+    const problems = await first.call<string[]>("compareIndexes", RECOVERY_MS_MAX);
+    if (problems.length > 0) throw new Error([`after: ${after}`, ...problems].join("\n"));
+    const shards = await first.call("reshardIndexes");
+    this.settings.say(`the indexes match on ${shards} shards; writes: ${JSON.stringify(counts)}`);
+    for (const node of this.nodes) await node.call("useIndexes", node.index >= this.settings.nodes);
   }
 
   /** Waits until every node can read each kind of key and all agree on placement. */

@@ -99,8 +99,8 @@ export class NativeShardEngine extends EngineCore {
     const open = this.open.get(id);
     const group = this.world.groups.get(id);
     const { time } = this.world;
-    if (open === undefined || group === undefined || group.leader !== this.node) {
-      // A deposed leader's proposal never commits.
+    if (open === undefined || group?.leader !== this.node || open.ready !== group.term) {
+      // A deposed leader's proposal never commits, even if it has been elected again.
       const wait = open === undefined ? 0 : time.between(0, STALE_LEADER_MS_MAX);
       time.schedule(this.owner, wait, () => this.push(eventFrames.notTaken(id, number, false)));
       return;

@@ -5,8 +5,8 @@
  * RAFT_KV_SEEDS is the number of seeds and RAFT_KV_SEED the first. RAFT_KV_WAY selects one mode:
  * "kept" (all workloads), "turnover" (nodes join and leave in waves),
  * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries),
- * "transactions" (transactions as the only background task) or "backlog" (a busy
- * queue and a hot key, whose load continues after the faults).
+ * "transactions" (transactions as the only background task), "indexes" (races for the terms of a
+ * unique index) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
  */
 
 import { afterAll, expect, test } from "vitest";
@@ -49,6 +49,15 @@ test.each(isWanted("transactions") ? seeds : [])(
     const { tasks } = await simulate(seed, { duration, tasks: ["transactions"] });
     expect(tasks.get("final read: done")).toBe(1);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, transactions`, tasks);
+  },
+);
+
+test.each(isWanted("indexes") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? count : 2) : [])(
+  "all invariants hold for seed %i, mode indexes",
+  async (seed) => {
+    const { tasks } = await simulate(seed, { duration, tasks: ["indexes"], callersPerNode: 1 });
+    expect(tasks.get("final comparison: done")).toBe(1);
+    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, indexes`, tasks);
   },
 );
 

@@ -86,7 +86,9 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const expectLess = allowLoadShedding();
   const realTurns = simulateTurns(simulation.time, seed % 5 < 2);
   const { duration = DURATION } = options;
-  const only = ["transactions", "backlog"].find((kind) => kind === options.tasks?.join());
+  const only = ["transactions", "backlog", "indexes"].find(
+    (kind) => kind === options.tasks?.join(),
+  );
   const way = only ?? "kept";
   const again = `node scripts/simulate.mjs --seed ${seed} --duration ${duration} --way ${way}`;
   try {

@@ -15,6 +15,7 @@ export type TaskKind =
   | "transactions"
   | "listings"
   | "pauses"
+  | "indexes"
   | "backlog";
 
 export interface RunOptions {

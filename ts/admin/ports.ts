@@ -108,6 +108,8 @@ export interface AdminPorts {
   register(keyspace: KeyspaceDescription): Promise<void>;
   /** Adds the indexes that a keyspace lacks, without waiting for their builds. */
   addIndexes(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void>;
+  /** Enforces a restored keyspace's new unique indexes, and waits until they are ready. */
+  completeIndexes(keyspace: string): Promise<void>;
   /** Whether this release has a built-in module, in that version or a later one. */
   canHost(builtIn: BuiltInId): boolean;
   /** Runs a command on every key of a keyspace. */

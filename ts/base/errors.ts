@@ -89,6 +89,7 @@ const ACTIONS = {
   STORAGE_FULL: "reopen",
   TIMEOUT: "retry",
   TRANSACTION_TOO_LARGE: "fix",
+  UNIQUE_VIOLATION: "fix",
   UPGRADE_REQUIRED: "fix",
 } as const satisfies Record<string, ErrorAction>;
 
@@ -155,6 +156,8 @@ export class RaftKVError extends Error {
   declare readonly node?: string;
   /** The name of the affected index, if any. */
   declare readonly index?: string;
+  /** For `UNIQUE_VIOLATION` from adding an index: up to 100 groups of keys with equal terms. */
+  declare readonly duplicates?: readonly (readonly unknown[])[];
   /** For `OVERLOADED`: the exhausted budget. */
   declare readonly budget?: BudgetName;
   /** For an atomic operation whose command or query threw: the index of that call, from 0. */

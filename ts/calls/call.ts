@@ -7,6 +7,7 @@ import { Refusal } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
 import { indexOfInvalidTerm } from "../shard/module/term-checks.ts";
 import { isClearDenied, isIdsFull, isWithdrawn } from "../shard/protocol/refusals.ts";
+import { uniqueFailureOf } from "../shard/protocol/unique-terms.ts";
 
 /** Errors of unserved calls that capture a stack trace, per second. */
 export const STACKS_PER_SECOND_MAX = 1_000;
@@ -206,6 +207,9 @@ export function commandError(refusal: Refusal, target: CallTarget, id?: string):
   const index = indexOfInvalidTerm(refusal);
   if (index !== undefined)
     return new RaftKVError("INVALID_TERM", refusal.message, { ...details, index });
+  const unique = uniqueFailureOf(refusal);
+  if (unique !== null)
+    return new RaftKVError(unique.code, refusal.message, { ...details, index: unique.index });
   if (refusal.code === "COMMAND_FAILED") return thrownError("COMMAND_FAILED", refusal, target);
   return new RaftKVError("INTERNAL", refusal.message, { ...details, cause: refusal });
 }
@@ -243,8 +247,8 @@ export function rejected(error: RaftKVError): Promise<never> {
 
 /** Copies an error with the given outcome. */
 export function withOutcome(error: RaftKVError, outcome: "unknown" | "not applied"): RaftKVError {
-  const { code, message, keyspace, group, node } = error;
-  return new RaftKVError(code, message, { cause: error, outcome, keyspace, group, node });
+  const { code, message, keyspace, group, node, index } = error;
+  return new RaftKVError(code, message, { cause: error, outcome, keyspace, group, node, index });
 }
 
 /** Rethrows an error that occurred after the call's command had taken effect. */

@@ -82,7 +82,11 @@ export {
   type ResultOf,
   type RetOf,
 } from "../config/options/define-value.ts";
-export type { IndexListOptions, IndexRangeOptions } from "../config/options/index-options.ts";
+export type {
+  ExactTerms,
+  IndexListOptions,
+  IndexRangeOptions,
+} from "../config/options/index-options.ts";
 export type * from "../config/options/index-types.ts";
 export type { HookOrOptions, KeyspaceOptions } from "../config/options/keyspace-options.ts";
 export type {

@@ -9,6 +9,7 @@
 import { openSync, writeSync } from "node:fs";
 import { argument, hold } from "../../integration/process/programs/modules.mjs";
 import { groupsOf, loggerOf, serve } from "../../integration/process/programs/serving.mjs";
+import { IndexWork } from "./index-work.mjs";
 import { trackProgress, untilProgress } from "./progress.mjs";
 import { QueueWork } from "./queue-work.mjs";
 import { untilServed } from "./service.mjs";
@@ -306,9 +307,10 @@ let work;
 let transactions;
 let client;
 let jobs;
+let indexed;
 
 function stopWork() {
-  return Promise.all([work?.stop(), transactions?.stop(), jobs?.stop()]);
+  return Promise.all([work?.stop(), transactions?.stop(), jobs?.stop(), indexed?.stop()]);
 }
 
 serve(node, {
@@ -349,6 +351,19 @@ serve(node, {
     jobs.start();
   },
   drainQueue: (limit) => jobs.drain(limit),
+  /** With `isClient`, the writes come from a client that declares no index. */
+  useIndexes: async (isClient) => {
+    if (isClient) client ??= await connect({ seeds: options.seeds, logger: loggerOf() });
+    indexed ??= await IndexWork.open(
+      await load("raft-kv", "index.mjs"),
+      (client ?? node).kv,
+      isClient,
+    );
+    indexed.start();
+  },
+  stopIndexWork: () => indexed.stop(),
+  compareIndexes: (limit) => indexed.compare(limit),
+  reshardIndexes: () => indexed.reshard(),
   stopWork,
   untilProgress,
   /** Reads every key and returns the failures. */

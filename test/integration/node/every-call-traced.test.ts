@@ -21,7 +21,7 @@ type Exemption = "sends nothing" | "a stream" | "setup or metadata" | "@internal
 /** `caller` differs between concurrent calls. */
 type Calls<T> = Record<Method<T>, ((caller: string) => unknown) | Exemption>;
 
-const indexes = { owner: ["owner"] };
+const indexes = { owner: { fields: ["owner"], unique: true } };
 const CHANNELS = ["command", "query"].map((name) => tracingChannel(`raft-kv:${name}`));
 const context = new AsyncLocalStorage<CallTrace[]>();
 const record = (trace: unknown) => context.getStore()?.push(trace as CallTrace);
@@ -85,6 +85,7 @@ it("keyspaces and transactions", async () => {
   const setup = "setup or metadata";
   const index = space.index("owner");
   await expectSpans(index, {
+    get: () => index.get("ada"),
     list: () => index.list(),
     entries: () => index.entries(),
     count: () => index.count(),
@@ -118,6 +119,7 @@ it("the store", async () => {
   const store = await openStore({ kv: (await openNode()).kv, ordered: true, indexes });
   const index = store.index("owner");
   await expectSpans(index, {
+    get: () => index.get("ada"),
     list: () => index.list(),
     entries: () => index.entries(),
     count: () => index.count(),

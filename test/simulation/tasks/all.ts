@@ -25,10 +25,13 @@ import { staleLeaderTask } from "./stale-leaders.ts";
 import { TransactionTasks } from "./transactions.ts";
 import { guestsModule, TRANSIENT_GROUP, TransientGroup } from "./transient-group.ts";
 import { TRANSIENT_KEYSPACE, TransientKeyspace } from "./transient-keyspace.ts";
+import { UniqueIndexTasks } from "./unique-indexes.ts";
 import { type Program, Workers } from "./workers.ts";
 
 /** Probability that a run includes each kind of task. */
 const CHOSEN = 0.5;
+/** The kinds that are expensive, and run only in modes of their own. */
+const OWN_MODES: readonly TaskKind[] = ["backlog", "indexes"];
 /** How long the cluster may take to converge. */
 const CONVERGENCE_MS_MAX = 60_000;
 
@@ -58,6 +61,7 @@ export class BackgroundTasks {
   private readonly parts: readonly Part<unknown>[];
   private readonly transactions: TransactionTasks;
   private readonly backlog: BacklogTasks;
+  private readonly indexes: UniqueIndexTasks | undefined;
   private readonly workers: Workers;
   private readonly kinds: readonly TaskKind[];
   private readonly chosen: readonly Task[];
@@ -88,6 +92,7 @@ export class BackgroundTasks {
     this.parts = parts.map((Kind) => new Kind(world.time, tasks));
     this.transactions = new TransactionTasks(world, tasks);
     this.backlog = new BacklogTasks(world.time, tasks);
+    if (options.tasks?.includes("indexes")) this.indexes = new UniqueIndexTasks(world, tasks);
     const kinds: Record<TaskKind, Task[]> = {
       backups: [backup, restore],
       removals: this.passing.all(),
@@ -103,10 +108,11 @@ export class BackgroundTasks {
       listings: new ListingTasks(tasks, calls, keys).all(),
       pauses: [staleLeaderTask(world, calls, keys)],
       backlog: this.backlog.all(),
+      indexes: this.indexes?.all() ?? [],
     };
-    // The backlog is expensive, and has a mode of its own. Pauses slow down every other task.
+    // Pauses slow down every other task.
     const drawn = (Object.keys(kinds) as TaskKind[]).filter((kind) =>
-      kind === "pauses" ? seed % 4 === 1 : kind !== "backlog" && tasks.chance.chance(CHOSEN),
+      kind === "pauses" ? seed % 4 === 1 : !OWN_MODES.includes(kind) && tasks.chance.chance(CHOSEN),
     );
     this.kinds = options.tasks ?? drawn;
     this.chosen = this.kinds.flatMap((kind) => kinds[kind]);
@@ -151,6 +157,7 @@ export class BackgroundTasks {
     await this.workers.begin(site);
     await this.jobs.bind(site);
     if (this.hasTransactions) await this.transactions.bind(site);
+    await this.indexes?.bind(site);
   }
 
   start(): void {
@@ -180,6 +187,7 @@ export class BackgroundTasks {
     await world.time.until("completion of background tasks", () => this.tasks.inFlight === 0);
     await this.jobs.finish();
     if (this.hasTransactions) await this.transactions.finish();
+    await this.indexes?.finish();
     if (this.kinds.includes("parts")) for (const part of this.parts) await part.finish();
     if (this.kinds.includes("backlog")) await this.backlog.finish();
     if (this.kinds.includes("removals")) await this.tasks.succeed(this.passing.use);

@@ -81,9 +81,15 @@ export async function restoreBackup(
     const error = toBackupError(signal, thrown);
     if (!isBegun) throw error;
     // Even if this chunk was not applied, others may have been.
-    const { code, keyspace, action } = error;
+    const { code, keyspace, index, action } = error;
     const message = `${error.message.replace(/\.$/, "")}. ${STILL_HELD}`;
-    throw new RaftKVError(code, message, { cause: error, keyspace, action, outcome: "unknown" });
+    throw new RaftKVError(code, message, {
+      cause: error,
+      keyspace,
+      index,
+      action,
+      outcome: "unknown",
+    });
   }
 }
 

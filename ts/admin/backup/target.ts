@@ -141,6 +141,7 @@ export class ClusterTarget implements RestoreTarget {
       const entry = this.ports.directory().keyspaces.get(name);
       return entry?.settings.hold?.by === by && entry.number === (number ?? entry.number);
     });
+    if (by === "restore") for (const { name } of held) await this.ports.completeIndexes(name);
     await this.setHolds(held, null);
   }
 

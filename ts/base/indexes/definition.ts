@@ -40,10 +40,15 @@ export interface IndexDefinition {
   readonly unique: boolean;
 }
 
+/** A new unique index is not enforced while `building`, and may have duplicates while `checking`. */
+export type UniqueStage = "building" | "checking";
+
 /** An index of a keyspace. */
 export interface StoredIndex extends IndexDefinition {
   /** Identifies it in shards and requests. The keyspace never reuses it. */
   readonly number: number;
+  /** Set until a unique index is ready. */
+  readonly stage?: UniqueStage;
 }
 
 /** A keyspace's indexes at one point in time. */

@@ -35,6 +35,7 @@ export const TERMS_ALLOWED: string =
 
 const TOO_LARGE = new InvalidTerm("too large");
 const FIRST = { bytes: "\x01", text: "\x02", number: "\x05", array: "\x08", date: "\x09" } as const;
+const NULL = "\x0a";
 const ASCII = /^[\x20-\x7e]*$/;
 const float = Buffer.alloc(8);
 
@@ -105,13 +106,37 @@ export function encodeTerm(term: unknown, depth = 0): string | InvalidTerm {
   return typeof encoded === "string" && encoded.length > TERM_BYTES_MAX ? TOO_LARGE : encoded;
 }
 
+/** Whether one of a value's encoded terms is `null`, which exempts the value from uniqueness. */
+export function hasNullTerm(terms: string): boolean {
+  if (!terms.includes(NULL)) return false;
+  let at = 0;
+  while (at < terms.length && terms[at] !== NULL) at = endOfTerm(terms, at);
+  return at < terms.length;
+}
+
+function endOfTerm(terms: string, start: number): number {
+  const first = terms[start];
+  let at = start + 1;
+  if (first === FIRST.number || first === FIRST.date) return at + float.length;
+  if (first === "\x03" || first === "\x04") {
+    const length = (terms.charCodeAt(at) << 8) | terms.charCodeAt(at + 1);
+    return at + 2 + (first === "\x03" ? length ^ 0xffff : length);
+  }
+  if (first === FIRST.array)
+    while (at < terms.length && terms[at] !== "\0") at = endOfTerm(terms, at);
+  else if (first === FIRST.bytes || first === FIRST.text)
+    while (at < terms.length && (terms[at] !== "\0" || terms[at + 1] === "\xff")) at++;
+  else return at;
+  return at + 1;
+}
+
 function encodeAnySize(term: unknown, depth: number): string | InvalidTerm {
   if (typeof term === "string")
     return term.length > TERM_BYTES_MAX ? TOO_LARGE : escaped(FIRST.text, wtf8(term));
   if (typeof term === "number") return encodeFloat(FIRST.number, term, "NaN");
   if (typeof term === "boolean") return term ? "\x07" : "\x06";
   if (typeof term === "bigint") return encodeBigint(term);
-  if (term === null) return "\x0a";
+  if (term === null) return NULL;
   const kind = typeof term === "object" ? objectKind(term) : undefined;
   if (kind === "array") return encodeArray(term as unknown[], depth);
   if (kind === "date")

@@ -13,6 +13,7 @@ import type {
   PrepareRequest,
   TransactionReply,
 } from "../../shard/protocol/transaction-messages.ts";
+import type { Gain } from "../../shard/protocol/unique-terms.ts";
 import { type CallTarget, CONVERTING_GROUP, callError, withOutcome } from "../call.ts";
 import type { CommandSender } from "../write/commands.ts";
 import { CommitBatches, type Committer, type RetryCause } from "./batch-commit.ts";
@@ -291,12 +292,20 @@ export class Coordinator implements Committer {
   ): Promise<TransactionReply> {
     const { request, home } = attempt;
     const { route, hash } = keys[0] as PlannedKey;
-    const message = { type: "prepare", request, home, ...contentOf(keys, members), waits } as const;
+    const message = {
+      type: "prepare",
+      request,
+      home,
+      relaysGains: true,
+      ...contentOf(keys, members),
+      waits,
+    } as const;
     const vote = this.router.send(group, attempt.withOptions(group, message), bytesOf(keys));
     attempt.votes.push({ route, hash, vote });
     const reply = await vote;
     if (reply.type !== "done") return reply;
     attempt.reservation?.extend();
+    if (reply.gains !== undefined) attempt.gains = [...(attempt.gains ?? []), ...reply.gains];
     attempt.participants.push([route, hash, reply.position as number]);
     distribute(reply, keys);
     return reply;
@@ -308,7 +317,7 @@ export class Coordinator implements Committer {
     keys: readonly PlannedKey[],
     limit: TimeLimit,
   ): Promise<AttemptFailure | null> {
-    const { request, home, participants } = attempt;
+    const { request, home, participants, gains } = attempt;
     const acknowledged = this.client.local.acknowledged();
     const message: DecideRequest = {
       type: "decide",
@@ -317,6 +326,7 @@ export class Coordinator implements Committer {
       home,
       ...contentOf(keys, attempt.commit.membersOf?.([keys])?.[0]),
       participants,
+      ...(gains && { gains }),
     };
     const target = targetOf(keys);
     limit.check();
@@ -419,6 +429,8 @@ class Attempt {
   /** The prepares that were sent. */
   readonly votes: { route: number; hash: number; vote: Promise<TransactionReply> }[] = [];
   readonly participants: Participant[] = [];
+  /** The unique terms that their keys gain. */
+  gains: readonly Gain[] | undefined;
   /** Whether a decision was sent and not refused. Only the home shard may abort the attempt then. */
   mayCommit = false;
 

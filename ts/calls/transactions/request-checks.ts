@@ -30,8 +30,11 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
         isBelow(it.acknowledged, it.request + 1) &&
         isHome(it.home) &&
         areKeys(it.keys) &&
-        isList(it.participants, isParticipant)
+        isList(it.participants, isParticipant) &&
+        areGains(it.gains ?? [])
       );
+    case "probe":
+      return isMember;
     case "resolve": {
       if (!isAttempt(it.attempt) || typeof it.isCommitted !== "boolean") return false;
       const isOwnAbort = !it.isCommitted && it.attempt[0] === caller.node;
@@ -64,6 +67,16 @@ function isHome(value: unknown): boolean {
 /** Position 0 would stand for any intent. */
 function isParticipant(value: unknown): boolean {
   return isTuple(value, [WORD_END, HASH_END, NUMBER_END]) && value[2] !== 0;
+}
+
+function areGains(value: unknown): boolean {
+  const isGain = (given: unknown) => {
+    const { keyspace, index, term, key, hash } = Object(given) as Readonly<Record<string, unknown>>;
+    const isNamed = typeof keyspace === "string" && typeof index === "string";
+    const isTerm = typeof term === "string" && /^\d{1,9}:/.test(term);
+    return isNamed && isTerm && isKey(key) && isBelow(hash, HASH_END);
+  };
+  return Array.isArray(value) && [...value].every(isGain);
 }
 
 /** `every` would skip the holes of a sparse array. */

@@ -14,11 +14,13 @@ import {
   type TransactionReply,
   type TransactionRequest,
 } from "../../shard/protocol/transaction-messages.ts";
+import type { Finding, Gain, ProbeRequest } from "../../shard/protocol/unique-terms.ts";
 import { OWN_CALL } from "../call.ts";
 import type { Reads } from "../read/reads.ts";
 import type { Caller, NodeRpc } from "../rpc/node-rpc.ts";
 import { TransactionChannel } from "./channel.ts";
 import { TransactionMetrics } from "./metrics.ts";
+import { type ProbedKeyspace, probeShards } from "./probes.ts";
 import { isAllowed } from "./request-checks.ts";
 
 /** The router's dependencies on its node. */
@@ -32,6 +34,8 @@ export interface RouterContext {
   localMember(): TransactionRouter | undefined;
   /** The known reason why a keyspace cannot be served. */
   absence(keyspace: number): RaftKVError | undefined;
+  /** A keyspace in the local directory. */
+  keyspace(name: string): ProbedKeyspace | undefined;
 }
 
 const MALFORMED: TransactionReply = {
@@ -71,12 +75,17 @@ export class TransactionRouter implements TransactionPeers {
   sendToOwner(
     keyspace: number,
     hash: number,
-    request: ResolveRequest | RecoverRequest,
+    request: ResolveRequest | RecoverRequest | ProbeRequest,
   ): Promise<TransactionReply> {
     const group = this.ownerOf(keyspace, hash);
     if (group !== null) return this.send(group, request, 0);
     const isRemoved = this.context.absence(keyspace)?.code === "NO_SUCH_KEYSPACE";
     return Promise.resolve(isRemoved ? DONE : ELSEWHERE);
+  }
+
+  probe(writer: string, gains: readonly Gain[]): Promise<Finding[]> {
+    const { keyspace } = this.context;
+    return probeShards({ keyspace, sendToOwner: this.sendToOwner.bind(this) }, writer, gains);
   }
 
   /** Sends a request of about `bytes` to a group's leader. Never rejects. */
@@ -130,9 +139,11 @@ export class TransactionRouter implements TransactionPeers {
     if (!(shard instanceof NativeShard)) return ELSEWHERE;
     try {
       if (!features.hasTransactions()) await features.enableTransactions();
-      // A failure or a dry run is answered from the keys' values, without the log.
-      if ("keys" in request && !replica.canRead()) await replica.readable();
+      // A failure, a dry run or a probe is answered without the log.
+      if (("keys" in request || request.type === "probe") && !replica.canRead())
+        await replica.readable();
       if (host.replica(group) !== replica || !replica.whole) return ELSEWHERE;
+      if (request.type === "probe") return (await shard.unique.answer(request)) ?? ELSEWHERE;
       if (!this.knowsOtherShards(request)) return ELSEWHERE;
     } catch {
       return ELSEWHERE;

@@ -1,6 +1,6 @@
 /** The directory's commands, queries and replies. Field names are wire and log format. */
 import type { GroupOverrides } from "../../base/group-overrides.ts";
-import type { IndexDefinition } from "../../base/indexes/definition.ts";
+import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import type { DirectoryState, KeyspaceEntry, KeyspaceLabels, KeyspaceSettings } from "./state.ts";
 import type { Workflow, WorkflowStep } from "./workflow.ts";
@@ -79,6 +79,14 @@ export interface DropIndex {
   readonly number: number;
 }
 
+/** Ends a stage of a unique index, if the index is in it. Needs feature level 4. */
+export interface EndIndexStage {
+  readonly type: "endIndexStage";
+  readonly name: string;
+  readonly number: number;
+  readonly stage: UniqueStage;
+}
+
 /** Statistics of the shards that a node leads. */
 export interface Report {
   readonly type: "report";
@@ -150,6 +158,7 @@ export type DirectoryCommand =
   | SetKeyspaceOptions
   | AddIndexes
   | DropIndex
+  | EndIndexStage
   | Report
   | Plan
   | SplitShard
@@ -187,6 +196,7 @@ export interface DirectoryReplies {
   setPolicy: { readonly ok: true } | DirectoryError;
   setKeyspaceOptions: { readonly ok: true } | DirectoryError;
   addIndexes: { readonly ok: true } | DirectoryError;
+  endIndexStage: { readonly ok: true } | DirectoryError;
   dropIndex: { readonly ok: true } | DirectoryError;
   /** The names of the shards whose statistics were accepted. */
   report: { readonly ok: true; readonly taken: readonly string[] };

@@ -18,6 +18,7 @@ import type {
   DirectoryQuery,
   DirectoryReply,
   DropIndex,
+  EndIndexStage,
   Register,
   Renew,
   Report,
@@ -78,6 +79,7 @@ function applyDirectoryCommand(state: DirectoryState, command: DirectoryCommand)
       return setKeyspaceOptions(state, command);
     case "addIndexes":
     case "dropIndex":
+    case "endIndexStage":
       return setIndexes(state, command);
     case "report":
       return report(state, command);
@@ -190,7 +192,10 @@ function setKeyspaceOptions(state: DirectoryState, command: SetKeyspaceOptions):
   return [{ ok: true }, withKeyspace(state, { ...entry, settings })];
 }
 
-function setIndexes(state: DirectoryState, command: AddIndexes | DropIndex): Outcome {
+function setIndexes(
+  state: DirectoryState,
+  command: AddIndexes | DropIndex | EndIndexStage,
+): Outcome {
   const entry = state.keyspaces.get(command.name);
   if (!entry) return refuse(state, "NO_SUCH_KEYSPACE", `no keyspace ${command.name}`);
   const indexes = changeIndexes(entry, command);

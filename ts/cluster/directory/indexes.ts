@@ -6,8 +6,9 @@ import {
   type IndexSet,
   isSameIndex,
   NO_INDEXES,
+  type StoredIndex,
 } from "../../base/indexes/definition.ts";
-import type { AddIndexes, DirectoryError, DropIndex } from "./commands.ts";
+import type { AddIndexes, DirectoryError, DropIndex, EndIndexStage } from "./commands.ts";
 import type { KeyspaceEntry } from "./state.ts";
 
 /** A keyspace's current indexes. */
@@ -18,18 +19,29 @@ export function indexesOf({ settings }: Pick<KeyspaceEntry, "settings">): IndexS
 /** The indexes after a command. Repeating it changes nothing. */
 export function changeIndexes(
   keyspace: KeyspaceEntry,
-  command: AddIndexes | DropIndex,
+  command: AddIndexes | DropIndex | EndIndexStage,
 ): IndexSet | DirectoryError {
   let { version, indexes } = indexesOf(keyspace);
   if (command.type === "dropIndex") {
     const others = indexes.filter(({ number }) => number !== command.number);
     return { version: version + indexes.length - others.length, indexes: others };
   }
+  if (command.type === "endIndexStage") {
+    const at = indexes.findIndex(
+      (it) => it.number === command.number && it.stage === command.stage,
+    );
+    if (at < 0) return { version, indexes };
+    const { stage, ...ready } = indexes[at] as StoredIndex;
+    // Shards treat the last two stages alike.
+    if (stage === "checking") return { version, indexes: indexes.with(at, ready) };
+    return { version: version + 1, indexes: indexes.with(at, { ...ready, stage: "checking" }) };
+  }
   for (const wanted of command.indexes) {
     const existing = indexes.find(({ name }) => name === wanted.name);
     if (existing === undefined) {
       const { name, fields, unique } = wanted;
-      indexes = [...indexes, { name, fields, unique, number: ++version }];
+      const stage = unique && ({ stage: "building" } as const);
+      indexes = [...indexes, { name, fields, unique, number: ++version, ...stage }];
     } else if (!isSameIndex(existing, wanted)) {
       const message = describeConflict(keyspace.name, existing, wanted);
       return { ok: false, code: "INDEX_CONFLICT", message };

@@ -28,11 +28,22 @@ export interface IndexListOptions<Terms = readonly Term[]> extends IndexRangeOpt
   readonly cursor?: string | undefined;
 }
 
+/** The argument of `get`: a term for each field. One term may be passed without the array. */
+export type ExactTerms<Terms> = Terms extends readonly [infer Only]
+  ? readonly [NonNullable<Only>] | Exclude<NonNullable<Only>, readonly unknown[]>
+  : readonly Term[] extends Terms
+    ? NonNullable<Term>
+    : Terms extends readonly []
+      ? never
+      : Terms;
+
 /** The index that a plan reads, before its name is resolved. */
 export interface IndexSelector {
   readonly name: string;
   /** The most terms that a selector has. */
   readonly terms: number;
+  /** Whether the terms must identify at most one key. */
+  readonly isExact?: true;
 }
 
 /** @internal The entries of the keys that an index cannot hold. All other entries sort lower. */
@@ -67,6 +78,16 @@ export function selectEntries(
     upper: encode("end", prefix) ?? within.upper,
   };
   return { index: { name, terms }, within, ...bounds };
+}
+
+/** @internal Converts the argument of `get` to a prefix. @throws `INVALID_TERM` */
+export function exactTerms(index: string, given: unknown): readonly unknown[] {
+  const terms = Array.isArray(given) ? Array.from(given) : [given];
+  for (const term of terms) encodeSelectorTerm(index, "get", term);
+  if (!terms.includes(null)) return terms;
+  const message =
+    "a term in get is null, which any number of keys may have. Use list with a prefix";
+  throw new RaftKVError("INVALID_TERM", message, { index });
 }
 
 function encodeSelectorTerm(index: string, selector: string, term: unknown): string {

@@ -1,9 +1,15 @@
 /** The handle to a declared index. */
 import { checkIndexName } from "../../base/indexes/definition.ts";
 import type { Term } from "../../base/indexes/terms.ts";
-import { checkArguments } from "../../base/validation.ts";
+import { checkArguments, checkOptions, validateInput } from "../../base/validation.ts";
 import { refuse } from "../../calls/call.ts";
-import type { IndexListOptions, IndexRangeOptions } from "../../config/options/index-options.ts";
+import { CALL_OPTION_NAMES, type CallOptions } from "../../config/options/call-options.ts";
+import {
+  type ExactTerms,
+  exactTerms,
+  type IndexListOptions,
+  type IndexRangeOptions,
+} from "../../config/options/index-options.ts";
 import {
   checkCountOptions,
   checkListOptions,
@@ -26,6 +32,7 @@ export interface IndexReads {
   status(): Promise<IndexStatus>;
 }
 
+const ONE_ARRAY = "Pass several terms as one array.";
 const ONE_OBJECT = "Pass the prefix and the options as one object.";
 
 /**
@@ -43,6 +50,47 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[]> {
   constructor(name: string, reads: IndexReads) {
     this.name = name;
     this.reads = reads;
+  }
+
+  /**
+   * Finds the key that has these terms in a unique index. Like `list`, it asks every shard.
+   *
+   * @param terms - One term for each of the index's fields, as an array, or a single term.
+   * @param options - `query` is the argument for the module's `query`, whose answer becomes the
+   *   entry's `value`; omit it to get only the key.
+   * @returns The entry, or `undefined` if no key has the terms.
+   * @throws `INVALID_OPTION` if the index is not unique, or has another number of fields.
+   * @throws `INVALID_TERM`, also for `null`.
+   * @throws `SHARD_BUSY` until the index is ready.
+   */
+  get(
+    terms: ExactTerms<Terms>,
+    options?: CallOptions & { readonly query?: undefined },
+  ): Promise<ListEntry<K, undefined> | undefined>;
+  /** As above, with the answer of a query. */
+  get(
+    terms: ExactTerms<Terms>,
+    options: CallOptions & { readonly query: Query },
+  ): Promise<ListEntry<K, QueryRet> | undefined>;
+  async get(...args: unknown[]): Promise<ListEntry<unknown, unknown> | undefined> {
+    try {
+      const { name, reads } = this;
+      const [terms, options = {}] = args;
+      checkIndexName(name);
+      checkArguments(args, { usage: "index.get(terms, options)", count: 2, remedy: ONE_ARRAY });
+      checkOptions(options, ["query", ...CALL_OPTION_NAMES], "option", ONE_ARRAY);
+      const prefix = validateInput("INVALID_TERM", "The terms", () => exactTerms(name, terms));
+      const given = validateInput("INVALID_OPTION", "The options", () => ({
+        ...(options as object),
+        prefix,
+        limit: 1,
+      }));
+      const plan = checkListOptions(reads.keyspace, given as never, "page", name);
+      const index = { name, terms: prefix.length, isExact: true } as const;
+      return (await reads.page({ ...plan, index })).entries[0];
+    } catch (error) {
+      return refuse(error);
+    }
   }
 
   /**

@@ -1,7 +1,8 @@
 /** The types that a keyspace's handle takes from its module's `NamedCalls`, if it has any. */
 import type { Key } from "../../base/codec/key.ts";
+import type { CallOptions } from "../../config/options/call-options.ts";
 import type { CallOf, ResultOf } from "../../config/options/define-value.ts";
-import type { IndexListOptions } from "../../config/options/index-options.ts";
+import type { ExactTerms, IndexListOptions } from "../../config/options/index-options.ts";
 import type { AnyIndexTerms } from "../../config/options/index-types.ts";
 import type { ListEntry, ListPage, PrefixOf } from "../../config/options/list-options.ts";
 import type { KeyspaceIndex } from "./keyspace-index.ts";
@@ -25,6 +26,11 @@ export type IndexOf<Space, K, Query, QueryRet, Terms> = ("~functions" extends ke
 
 /** The methods of an index whose results follow the named query. */
 export interface NamedIndexCalls<K, Queries, Terms> {
+  /** See `KeyspaceIndex.get`. */
+  get<const Call extends CallOf<Queries>>(
+    terms: ExactTerms<Terms>,
+    options: CallOptions & { readonly query: Call },
+  ): Promise<ListEntry<K, ResultOf<Queries, Call>> | undefined>;
   /** See `KeyspaceIndex.list`. */
   list<const Call extends CallOf<Queries>>(
     options: IndexListOptions<Terms> & { readonly query: Call },

@@ -2,7 +2,11 @@
 import type { ShardInformation } from "../../admin/types.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
-import { declarationsOf, type IndexDefinition } from "../../base/indexes/definition.ts";
+import {
+  declarationsOf,
+  type IndexDefinition,
+  type UniqueStage,
+} from "../../base/indexes/definition.ts";
 import {
   type CallSettings,
   callError,
@@ -21,6 +25,7 @@ import { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import {
   type AddIndexesRequest,
+  type EndIndexStageRequest,
   OPEN_TIMEOUT_MS,
   type OpenRequest,
 } from "../keyspaces/open-request.ts";
@@ -56,6 +61,11 @@ export class ClientKeyspaces extends KeyspaceAccess {
     await this.core.features.require(INDEXES_LEVEL);
     const indexes = declarationsOf(definitions);
     const request: AddIndexesRequest = { type: "addIndexes", name, indexes };
+    await this.askMember(request, OPEN_TIMEOUT_MS);
+  }
+
+  async endIndexStage(name: string, number: number, stage: UniqueStage): Promise<void> {
+    const request: EndIndexStageRequest = { type: "endIndexStage", name, number, stage };
     await this.askMember(request, OPEN_TIMEOUT_MS);
   }
 

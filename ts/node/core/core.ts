@@ -309,6 +309,7 @@ export class Core implements NodeContext, HostListener {
       features,
       localMember: () => this.localMember?.transactionRouter,
       absence,
+      keyspace: (name) => this.keyspaces?.directory?.keyspaces.get(name),
     });
     this.coordinator = new Coordinator({
       engine,

@@ -2,6 +2,7 @@
 
 import type { RaftKVError } from "../../base/errors.ts";
 import type { Histogram } from "../../base/metrics/histogram.ts";
+import type { DirectoryState } from "../../cluster/directory/state.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 
 /** The queries on all keyspaces, including removed ones. */
@@ -14,6 +15,8 @@ export interface QueryTotals {
 
 /** The node's keyspaces. Implemented by `LocalKeyspaces`. */
 export interface KeyspacesPort {
+  /** The local directory state, if there is one. */
+  readonly directory: DirectoryState | undefined;
   /** The keyspace of a route number. */
   keyspaceOf(route: number): string | undefined;
   /** The reason that a keyspace's route is unavailable, if known. */

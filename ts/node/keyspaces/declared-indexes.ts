@@ -13,8 +13,9 @@ import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import type { Core } from "../core/core.ts";
-import type { Listing } from "./listing.ts";
+import { stillBuilding } from "./listing.ts";
 import type { Selections } from "./selection.ts";
+import { completeUniqueIndex, type UniqueIndexContext } from "./unique-indexes.ts";
 
 /** The feature level that declared indexes need. */
 export const INDEXES_LEVEL = 4;
@@ -25,6 +26,8 @@ const INVALID_KEYS_MAX = 10;
 export interface IndexStatus extends IndexDefinition {
   /** The share of the keys that is indexed, from 0 to 1. The index can be read at 1. */
   readonly progress: number;
+  /** Whether it is built and, if it is unique, has been found free of duplicates. */
+  readonly isReady: boolean;
   /**
    * The number of keys that the index omits, because a field cannot be a term. They were written
    * before the index existed, or by a restore or import. 0 until `progress` is 1.
@@ -35,12 +38,9 @@ export interface IndexStatus extends IndexDefinition {
 }
 
 /** Dependencies of `DeclaredIndexes`. */
-export interface DeclaredIndexesContext {
+export interface DeclaredIndexesContext extends UniqueIndexContext {
   readonly core: Core;
-  readonly listing: Listing;
   readonly selections: Selections;
-  /** The keyspace in the local directory. @throws `NO_SUCH_KEYSPACE` */
-  entry(keyspace: string): KeyspaceEntry;
   /** Brings the local directory up to date. */
   catchUp(call?: CallSettings): Promise<void>;
   /** Adds indexes to the directory, and brings the local copy up to date. */
@@ -86,10 +86,28 @@ export class DeclaredIndexes {
     for (const index of indexes) this.expected.set(idOf(keyspace, index.name), index);
     const waits = indexes.map(async (wanted) => {
       const index = await this.resolve(name, { name: wanted.name, terms: 0 }, DEFAULT_CALL);
-      if (await context.listing.waitUntilIndexed(keyspace, index))
-        await this.warnOfInvalidKeys(keyspace, index);
+      const isBuilt = await context.listing.waitUntilIndexed(keyspace, index);
+      if (isBuilt) await this.warnOfInvalidKeys(keyspace, index);
+      if (index.stage === undefined) return;
+      // The application must not start to rely on a constraint that does not hold yet.
+      if (!isBuilt) throw stillBuilding(name, index);
+      await completeUniqueIndex(context, name, index);
     });
     await Promise.all(waits);
+  }
+
+  /** Enforces the unique indexes that a restore has added. Duplicates in the backup only warn. */
+  async completeRestored(name: string): Promise<void> {
+    const { context } = this;
+    const keyspace = context.entry(name);
+    for (const index of indexesOf(keyspace).indexes.filter(({ stage }) => stage !== undefined)) {
+      if (!(await context.listing.waitUntilIndexed(keyspace, index)))
+        throw stillBuilding(name, index);
+      await completeUniqueIndex(context, name, index).catch((error: unknown) => {
+        if (!(error instanceof RaftKVError) || error.code !== "UNIQUE_VIOLATION") throw error;
+        context.core.emitWarning(error);
+      });
+    }
   }
 
   /** Finds the index for a read. @throws `NO_SUCH_INDEX`, `INDEX_CONFLICT` or `INVALID_OPTION` */
@@ -110,6 +128,7 @@ export class DeclaredIndexes {
     const expected = this.expected.get(idOf(keyspace, index.name));
     if (expected !== undefined && !isSameIndex(index, expected))
       return new RaftKVError("INDEX_CONFLICT", describeConflict(name, index, expected), details);
+    if (selector.isExact) return checkExact(name, index, selector.terms) ?? index;
     if (selector.terms <= index.fields.length) return index;
     const message = `a selector has ${selector.terms} terms, but the index ${index.name} has only the fields ${index.fields.join(", ")}. Pass at most one term for each`;
     return new RaftKVError("INVALID_OPTION", message, details);
@@ -137,8 +156,9 @@ export class DeclaredIndexes {
   private async describe(keyspace: KeyspaceEntry, index: StoredIndex): Promise<IndexStatus> {
     const { name, fields, unique } = index;
     const progress = await this.context.listing.progress(keyspace, index);
+    const isReady = progress === 1 && index.stage === undefined;
     const omitted = progress < 1 ? NONE_OMITTED : await this.omitted(keyspace, index);
-    return { name, fields: [...fields], unique, progress, ...omitted };
+    return { name, fields: [...fields], unique, progress, isReady, ...omitted };
   }
 
   private async omitted(keyspace: KeyspaceEntry, index: StoredIndex): Promise<Omitted> {
@@ -181,6 +201,23 @@ export function noSuchIndex(keyspace: KeyspaceEntry, index: string): RaftKVError
       ? `keyspace ${keyspace.name} has no indexes. Declare ${index} under indexes when you open it`
       : `keyspace ${keyspace.name} has no index ${index}. Its indexes are: ${names.join(", ")}`;
   return new RaftKVError("NO_SUCH_INDEX", message, { keyspace: keyspace.name, index });
+}
+
+/** Why `get` cannot use an index with this many terms, or `null`. */
+function checkExact(keyspace: string, index: StoredIndex, terms: number): RaftKVError | null {
+  const { name, fields, unique, stage } = index;
+  const details = { keyspace, index: name, outcome: "not applied" } as const;
+  if (!unique) {
+    const message = `the index ${name} is not unique, so a term may have several keys. Use list with a prefix instead of get`;
+    return new RaftKVError("INVALID_OPTION", message, details);
+  }
+  if (terms !== fields.length) {
+    const message = `get needs one term for each field of the index ${name}: ${fields.join(", ")}. Pass them as an array`;
+    return new RaftKVError("INVALID_OPTION", message, details);
+  }
+  if (stage === undefined) return null;
+  const message = `the unique index ${name} of keyspace ${keyspace} is not ready: it is being added, or has duplicates. Declare it or call createIndex, which waits for it and reports them`;
+  return new RaftKVError("SHARD_BUSY", message, details);
 }
 
 function idOf(keyspace: KeyspaceEntry, index: string): string {

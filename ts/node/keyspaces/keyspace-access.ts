@@ -3,7 +3,7 @@ import type { ShardInformation } from "../../admin/types.ts";
 import type { Key } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import type { IndexDefinition } from "../../base/indexes/definition.ts";
+import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
 import { HASH_END, KEYS_PAGE } from "../../base/limits.ts";
 import { SplitMergePolicy } from "../../base/policy.ts";
 import { describeInput } from "../../base/validation.ts";
@@ -61,6 +61,10 @@ export abstract class KeyspaceAccess {
       entry: (name) => this.requireEntry(name),
       catchUp: (call) => this.catchUp(call),
       add: (name, indexes) => this.addIndexes(name, indexes),
+      endStage: async (name, number, stage) => {
+        await this.endIndexStage(name, number, stage);
+        await this.catchUp();
+      },
     });
   }
 
@@ -69,6 +73,9 @@ export abstract class KeyspaceAccess {
 
   /** Adds the indexes that a keyspace lacks, without waiting for their builds. */
   abstract addIndexes(name: string, indexes: readonly IndexDefinition[]): Promise<void>;
+
+  /** Ends a unique index's stage, if it is in that one. */
+  abstract endIndexStage(name: string, number: number, stage: UniqueStage): Promise<void>;
 
   /** Brings the local directory state up to date. */
   protected abstract catchUp(call?: CallSettings): Promise<void>;

@@ -7,7 +7,7 @@ import { checkElectionTimeout } from "../../admin/versions.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { pickOverrides } from "../../base/group-overrides.ts";
-import type { IndexDefinition } from "../../base/indexes/definition.ts";
+import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import {
@@ -208,6 +208,12 @@ export class KeyspaceService extends KeyspaceAccess {
     }
     await this.core.features.require(INDEXES_LEVEL);
     await this.directory({ type: "addIndexes", name, indexes });
+  }
+
+  async endIndexStage(name: string, number: number, stage: UniqueStage): Promise<void> {
+    await this.core.features.require(INDEXES_LEVEL);
+    await this.directory({ type: "endIndexStage", name, number, stage });
+    await this.keyspaces.sync.spread();
   }
 
   /** Removes an index. The shards free its entries in the background. */

@@ -30,6 +30,8 @@ const PROGRESS_INTERVAL_MS = 250;
 /** A page's entries, and the boundary after them if more may follow. */
 export interface MergedPage {
   readonly entries: ListEntry<unknown, unknown>[];
+  /** The ordered key or index entry of each. */
+  readonly positions: readonly string[];
   readonly resume: string | null;
 }
 
@@ -111,6 +113,7 @@ export class Listing {
     const last = entries[final - 1]?.[0] as string;
     return {
       entries: entries.slice(0, final).map((entry) => entryOf(keyspace, entry, collected)),
+      positions: entries.slice(0, final).map(([ordered]) => ordered),
       resume: hasMore ? (reverse ? last : `${last}\0`) : null,
     };
   }

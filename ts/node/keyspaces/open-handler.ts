@@ -1,7 +1,12 @@
 /** The member's side of a client's `openKeyspace` and `registerKeyspace`. */
 
 import { type ErrorCode, isMemberUnavailable, RaftKVError } from "../../base/errors.ts";
-import { checkIndexes, type IndexDefinition, isSameIndex } from "../../base/indexes/definition.ts";
+import {
+  checkIndexes,
+  type IndexDefinition,
+  isSameIndex,
+  type UniqueStage,
+} from "../../base/indexes/definition.ts";
 import { isClientNode } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import { describeInput, isRecord } from "../../base/validation.ts";
@@ -18,6 +23,7 @@ import { findIndex } from "./declared-indexes.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
 import {
   type AddIndexesRequest,
+  type EndIndexStageRequest,
   type ModuleIdentity,
   OPEN_TIMEOUT_MS,
   type OpenReply,
@@ -45,13 +51,14 @@ interface Registry {
   order(name: string): Promise<void>;
   isOrdered(name: string): Promise<boolean>;
   addIndexes(name: string, indexes: readonly IndexDefinition[]): Promise<void>;
+  endIndexStage(name: string, number: number, stage: UniqueStage): Promise<void>;
   waitUntilCreated(name: string): Promise<void>;
   waitUntilReady(name: string): Promise<void>;
 }
 
 /** Makes clients retry elsewhere until an `OpenHandler` listens. */
 export function rejectOpensUntilInit(core: Core): void {
-  for (const type of ["openKeyspace", "addIndexes"])
+  for (const type of ["openKeyspace", "addIndexes", "endIndexStage"])
     core.calls.handle(type, () => Promise.reject(stillStarting()), { fromClients: true });
 }
 
@@ -87,6 +94,18 @@ export class OpenHandler {
     this.core.calls.handle("addIndexes", (message) => this.addIndexes(message), {
       fromClients: true,
     });
+    this.core.calls.handle("endIndexStage", (message) => this.endIndexStage(message), {
+      fromClients: true,
+    });
+  }
+
+  /** A client cannot end an index's enforcement this way, only begin it. */
+  private async endIndexStage(message: RpcMessage): Promise<void> {
+    const { name, number, stage } = message as EndIndexStageRequest;
+    checkKeyspaceName(name);
+    if (!Number.isInteger(number) || (stage !== "building" && stage !== "checking"))
+      throw refusal("INVALID_ARGUMENT", "the request for an index is malformed", name);
+    await this.registry.endIndexStage(name, number, stage);
   }
 
   /** A client can add any index to a store, but to other keyspaces only those of their module. */

@@ -1,7 +1,7 @@
 /** The RPC with which a client opens a keyspace. Field names are wire format. */
 import { randomUUID } from "node:crypto";
 import { pickOverrides } from "../../base/group-overrides.ts";
-import type { IndexDeclarations } from "../../base/indexes/definition.ts";
+import type { IndexDeclarations, UniqueStage } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import { type SplitMergePolicyFields, withoutKind } from "../../base/policy.ts";
 import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
@@ -39,6 +39,14 @@ export type AddIndexesRequest = {
   readonly type: "addIndexes";
   readonly name: string;
   readonly indexes: IndexDeclarations;
+};
+
+/** Asks a member to advance a unique index that a client has waited for. Needs feature level 4. */
+export type EndIndexStageRequest = {
+  readonly type: "endIndexStage";
+  readonly name: string;
+  readonly number: number;
+  readonly stage: UniqueStage;
 };
 
 /** Sent once the keyspace's shards serve. */

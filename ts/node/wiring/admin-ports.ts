@@ -54,7 +54,7 @@ const SHARD_COMMAND_CALL: CallSettings = {
 
 /** Returns the `KeyspaceService` that `init` starts. */
 export type FindService = () => Promise<
-  Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace" | "addIndexes"> & {
+  Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace" | "addIndexes" | "indexes"> & {
     shards: AdminPorts["shards"];
     registerIfMissing(
       name: string,
@@ -245,6 +245,10 @@ export class NodeAdminPorts implements AdminPorts {
 
   async addIndexes(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void> {
     await (await this.service()).addIndexes(keyspace, indexes);
+  }
+
+  async completeIndexes(keyspace: string): Promise<void> {
+    await (await this.service()).indexes.completeRestored(keyspace);
   }
 
   canHost(builtIn: BuiltInId): boolean {

@@ -1,6 +1,10 @@
 /** The handle to a declared index of a store. */
 import { copyOptions } from "../../base/copy-options.ts";
+import { checkArguments, checkOptions } from "../../base/validation.ts";
+import { CALL_OPTION_NAMES } from "../../config/options/call-options.ts";
 import type {
+  CallOptions,
+  ExactTerms,
   IndexListOptions,
   IndexRangeOptions,
   IndexStatus,
@@ -34,6 +38,33 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
     this.name = index.name;
     this.index = index;
     this.lifecycle = lifecycle;
+  }
+
+  /**
+   * Finds the key that has these terms in a unique index.
+   *
+   * @param terms - One term for each of the index's fields, as an array, or a single term.
+   * @param options - The call's options.
+   * @returns The key and its value, or `undefined` if no key has the terms.
+   */
+  get<T extends Value = Value>(
+    terms: ExactTerms<Terms>,
+    options?: CallOptions,
+  ): Promise<ListEntry<Key, T> | undefined>;
+  get(...args: unknown[]): Promise<ListEntry<Key, unknown> | undefined> {
+    return this.lifecycle.run(() => {
+      const [terms, options = {}] = args;
+      checkArguments(args, {
+        usage: "index.get(terms, options)",
+        count: 2,
+        remedy: "Pass several terms as one array.",
+      });
+      checkOptions(options, CALL_OPTION_NAMES);
+      return this.index.get(terms as never, {
+        ...copyOptions(options as CallOptions),
+        query: "get",
+      });
+    });
   }
 
   /**

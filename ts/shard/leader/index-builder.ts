@@ -60,6 +60,11 @@ export class IndexBuilder {
     return below ?? (index > indexVersion ? 0 : null);
   }
 
+  /** The version of the declared indexes in the shard's log. */
+  get loggedVersion(): number {
+    return this.context.state().indexVersion;
+  }
+
   /** Call when this node starts leading. */
   resume(): void {
     if (this.isRunning || (!this.isOrdered && this.declared.version === 0)) return;

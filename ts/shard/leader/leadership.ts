@@ -43,6 +43,7 @@ import type { ShardContext } from "./shard-context.ts";
 import type { Pause } from "./transactions/pauses.ts";
 import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { checkHandoffLimit } from "./transfer/handoff-limit.ts";
+import { UniqueTerms, type UniqueTermsContext } from "./unique/unique-terms.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
 import { KeyQueues } from "./write/key-queues.ts";
 import type { ControlSection } from "./write/proposals.ts";
@@ -62,6 +63,7 @@ export interface LeadershipContext
   };
   readonly keys: KeyCache;
   readonly subscriptions: Subscriptions;
+  readonly holders: Pick<UniqueTermsContext, "holdersOf" | "isSettled">;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
   readonly hashOf: (encoded: Uint8Array) => KeyHash | null;
   /** A consensus group's implicit key, used by keyless commands; `null` for a shard. */
@@ -96,6 +98,7 @@ export class Leadership {
   readonly scanExpiry: ScanExpiry;
   readonly transactions: ShardTransactions;
   readonly puts: PutGate;
+  readonly unique: UniqueTerms;
   private readonly context: LeadershipContext;
   private readonly queues: KeyQueues;
   private readonly bulk: BulkOperations;
@@ -128,7 +131,9 @@ export class Leadership {
       barrier: (onResult) =>
         this.queues.sendAlone({ call: null, write: () => undefined, onResult }),
     });
+    this.unique = this.createUniqueTerms();
     this.queues = new KeyQueues({
+      unique: this.unique,
       conflicted: () => this.puts.pause(),
       observer: () => shard.observer,
       expose: (index) => shard.gate?.expose(index),
@@ -226,6 +231,28 @@ export class Leadership {
     this.transactions = this.createTransactions();
   }
 
+  private createUniqueTerms(): UniqueTerms {
+    const { shard, holders, transactionPeers } = this.context;
+    return new UniqueTerms({
+      keyspace: shard.keyspace,
+      holdersOf: holders.holdersOf,
+      isSettled: holders.isSettled,
+      owns: (hash) => shard.owns(hash),
+      // A bulk operation may be waiting for it.
+      barrier: () => this.logAlone(() => undefined, false),
+      hasIntentBefore: (epoch) => this.transactions.hasIntentBefore(epoch),
+      isPaused: () => this.transactions.isInBackupCut,
+      probe: (writer, gains) => transactionPeers.probe(writer, gains),
+    });
+  }
+
+  /** Enforces the unique indexes of a set, unless a newer one is in force. */
+  enforce(indexes: IndexSet): void {
+    if (indexes.version <= this.unique.version) return;
+    this.writeNow();
+    this.unique.setIndexes(indexes);
+  }
+
   private createTransactions(): ShardTransactions {
     const { context, queues, bulk, queryExpiry } = this;
     const { engine, shard, keys, runner, time, hashOf, subscriptions } = context;
@@ -240,6 +267,7 @@ export class Leadership {
       bulk,
       queryExpiry,
       puts: this.puts,
+      unique: this.unique,
       peers: context.transactionPeers,
       run: (work) =>
         this.runOutsideEvent(() => {
@@ -490,7 +518,7 @@ export class Leadership {
   }
 
   /** Replicates an entry with the current time. Also resolves if it may have been lost. */
-  private logAlone(write: ControlSection["write"]): Promise<void> {
+  private logAlone(write: ControlSection["write"], yieldsToBulk = true): Promise<void> {
     return new Promise((resolve) => {
       const onResult = () => {
         this.steps.delete(onResult);
@@ -501,7 +529,7 @@ export class Leadership {
         this.queues.sendAlone({ call: null, write, onResult });
       };
       this.steps.add(onResult);
-      if (this.bulk.isBlocking) this.bulk.hold(send);
+      if (yieldsToBulk && this.bulk.isBlocking) this.bulk.hold(send);
       else send();
     });
   }
@@ -536,6 +564,7 @@ export class Leadership {
     this.tickets.clear();
     this.queues.hookQueue.stop();
     this.queues.clear();
+    this.unique.beginEpoch();
     this.alarms.clear();
     this.scanner.stop();
     this.queues.ids.stop();
@@ -569,6 +598,7 @@ export class Leadership {
     this.intake.clear();
     this.parked.clear();
     this.queues.clear();
+    this.unique.beginEpoch();
     this.bulk.clear();
     this.alarms.clear();
     this.scanner.startAgain();

@@ -52,7 +52,7 @@ import { KeyLookup } from "../read-cache/key-lookup.ts";
 import { KeyspaceFollowers, LocalReads } from "../read-cache/local-reads.ts";
 import { IndexBuilder } from "./index-builder.ts";
 import { Leadership } from "./leadership.ts";
-import { ABSENT } from "./read/listing.ts";
+import { ABSENT, readHolders } from "./read/listing.ts";
 import { answerRead, beingMoved, expiryPending } from "./read/reads.ts";
 import { Subscriptions } from "./read/subscriptions.ts";
 import type { ShardContext } from "./shard-context.ts";
@@ -60,8 +60,9 @@ import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";
 import type { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { BackupReader } from "./transfer/backup-reader.ts";
 import { RangeCopy } from "./transfer/range-copy.ts";
+import type { UniqueTerms } from "./unique/unique-terms.ts";
 
-/** How often a receiver checks whether its clock has caught up with the sender's. */
+/** How often a receiver checks whether its clock and indexes have caught up with the sender's. */
 const CLOCK_POLL_MS = 20;
 
 /** The constructor options of `NativeShard`. */
@@ -179,6 +180,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.leadership = new Leadership({
       onlyKey: this.onlyKey,
       subscriptions: this.subscriptions,
+      holders: {
+        holdersOf: (index, terms, { start, end }) =>
+          readHolders(engine, group, { start, end, index, terms }),
+        isSettled: (key) => this.answerListedFromCache(key, undefined) === undefined,
+      },
       engine,
       group,
       node,
@@ -211,6 +217,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
   /** The shard's part in transactions, which it serves only while this node leads. */
   get transactions(): ShardTransactions {
     return this.leadership.transactions;
+  }
+
+  /** Its part in unique indexes. */
+  get unique(): UniqueTerms {
+    return this.leadership.unique;
   }
 
   get observer(): ShardObserver | null {
@@ -283,6 +294,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     if (indexes.version <= this.indexBuilder.declared.version) return;
     const checks = indexes.indexes.length === 0 ? null : new TermChecks(this.keyspace, indexes);
     for (const runner of [this.runner, this.alarmRunner]) runner.termChecks = checks;
+    this.leadership.enforce(indexes);
     this.indexBuilder.declare(indexes);
   }
 
@@ -347,6 +359,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       if (isLeading) {
         this.lookup.followerCache.clear();
         this.refreshInfo();
+        this.unique.begin(this.indexBuilder.loggedVersion);
         this.leadership.begin();
         this.indexBuilder.resume();
         this.deliverHookEvents();
@@ -377,7 +390,12 @@ export class NativeShard extends NativeMachine implements HostedShard {
     if (this.leaderInfo === null) throw noLeader();
     const { engine, group } = this;
     if (step.type === "open" && "encoded" in step.certificate) {
-      const { time = 0 } = step.certificate;
+      const { time = 0, indexVersion = 0 } = step.certificate;
+      // The arriving keys must stay under their unique indexes, whoever leads this shard later.
+      while (this.indexBuilder.loggedVersion < indexVersion) {
+        await pause(CLOCK_POLL_MS);
+        if (this.leaderInfo === null) throw noLeader();
+      }
       engine.resumeTimeFrom(group, time);
       // Read leases can hold the clock back, and the arriving keys must not see it go backwards.
       while (this.leadership.clock.noticeLeases() && engine.groupTime(group) < Math.floor(time)) {
@@ -389,7 +407,9 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.watchTurn();
     const reply = await this.leadership.step(step);
     if (reply instanceof Refusal || reply.type !== "handedOver") return reply;
-    return { ...reply, certificate: { ...reply.certificate, time: engine.groupTime(group) } };
+    const indexVersion = this.indexBuilder.loggedVersion;
+    const added = { time: engine.groupTime(group), ...(indexVersion > 0 && { indexVersion }) };
+    return { ...reply, certificate: { ...reply.certificate, ...added } };
   }
 
   private watchTurn(): void {
@@ -683,7 +703,9 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const hashes = this.ownedTo - this.ownedFrom;
     this.refreshInfo();
     this.leadership.scheduleExpiryScan();
-    if (this.ownedTo - this.ownedFrom !== hashes) this.scheduleHookEvents();
+    if (this.ownedTo - this.ownedFrom === hashes) return;
+    this.unique.beginEpoch();
+    this.scheduleHookEvents();
   }
 
   /** Delivers pending hook events ahead of new ones. */

@@ -10,6 +10,7 @@ import type {
   ResolveRequest,
   TransactionReply,
 } from "../protocol/transaction-messages.ts";
+import type { Finding, Gain } from "../protocol/unique-terms.ts";
 import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { IdSettings } from "./write/shard-ids.ts";
@@ -28,6 +29,8 @@ export interface TransactionPeers {
     hash: number,
     request: ResolveRequest | RecoverRequest,
   ): Promise<TransactionReply>;
+  /** Asks all shards of their keyspaces about unique terms. Never rejects. */
+  probe(writer: string, gains: readonly Gain[]): Promise<Finding[]>;
   readonly metrics: { recoveries: number };
   readonly loadedValues: LoadedValues;
 }

@@ -31,6 +31,8 @@ export interface EncodedCertificate {
   readonly encoded: Uint8Array;
   /** The sender's clock, which governs TTLs and alarms. A handoff from before 0.3.0 may lack it. */
   readonly time?: number;
+  /** The version of the declared indexes that the receiver must have logged, if there are any. */
+  readonly indexVersion?: number;
 }
 
 /** Returned by `handOver` and passed to `open`. */
@@ -333,6 +335,8 @@ export interface IndexedReply {
   readonly end: number;
   /** The declared index no longer exists. */
   readonly isDropped?: true;
+  /** For a declared index: the version of the definitions in the shard's log. */
+  readonly version?: number;
 }
 
 /** A query forwarded by another node. */

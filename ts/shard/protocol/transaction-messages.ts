@@ -4,6 +4,7 @@
  */
 import type { Key } from "../../base/codec/key.ts";
 import type { PackedAnswer } from "../../replica/machine/result.ts";
+import type { Gain, ProbeReply, ProbeRequest } from "./unique-terms.ts";
 
 /** Identifies an attempt as a request of its coordinator's session. */
 export type AttemptId = readonly [node: number, incarnation: number, request: number];
@@ -79,6 +80,8 @@ export interface PrepareRequest extends KeyedOptions {
   readonly keys: readonly KeyPlan[];
   /** Whether to queue for other attempts' locks, which could deadlock parallel prepares. */
   readonly waits: boolean;
+  /** The coordinator passes the reply's `gains` to the home shard. Clients of 0.4.0 do not. */
+  readonly relaysGains?: boolean;
 }
 
 /** Commits the attempt on its home shard. */
@@ -89,6 +92,8 @@ export interface DecideRequest extends KeyedOptions {
   readonly home: Home;
   readonly keys: readonly KeyPlan[];
   readonly participants: readonly Participant[];
+  /** The unique terms that the participants' keys gain. */
+  readonly gains?: readonly Gain[];
 }
 
 /** Removes an intent. Only members may send a commit, or name another node's attempt. */
@@ -111,8 +116,11 @@ export interface RecoverRequest {
 /** A request that needs its keys. */
 export type KeyedRequest = ReserveRequest | DryRunRequest | PrepareRequest | DecideRequest;
 
+/** A request of the commit protocol. */
+export type CommitRequest = KeyedRequest | LeaseRequest | ResolveRequest | RecoverRequest;
+
 /** A request to a shard's leader. */
-export type TransactionRequest = KeyedRequest | LeaseRequest | ResolveRequest | RecoverRequest;
+export type TransactionRequest = CommitRequest | ProbeRequest;
 
 /** A key after a dry run. */
 export interface DraftReply {
@@ -147,6 +155,8 @@ export type TransactionReply =
       readonly bytes?: number;
       /** The log index of a prepare. */
       readonly position?: number;
+      /** The unique terms that a prepare has marked, and that the home shard must check. */
+      readonly gains?: readonly Gain[];
       /** To `recover`: the intents that commit. Absent if the attempt has aborted. */
       readonly participants?: readonly Participant[];
     }
@@ -157,6 +167,7 @@ export type TransactionReply =
       /** Set if one of the `members` had another outcome than it must. Only refusals are filled in. */
       readonly results?: readonly PackedAnswer[];
     }
+  | ProbeReply
   /** To `reserve`: it keeps its place in the queues if it is repeated at once. */
   | { readonly type: "queued" }
   /** An operation failed. A dry run also reports the key as it was read. */

@@ -14,6 +14,7 @@ import {
 import { Call } from "../../../../ts/shard/commands/calls.ts";
 import { type Sender, Senders } from "../../../../ts/shard/commands/senders.ts";
 import { notYet } from "../../../../ts/shard/format/entry.ts";
+import { UniqueTerms } from "../../../../ts/shard/leader/unique/unique-terms.ts";
 import { KeyQueues } from "../../../../ts/shard/leader/write/key-queues.ts";
 import {
   COMMIT_RATE_WINDOW_MS,
@@ -45,6 +46,7 @@ function createQueues(
   const workedOff = vi.fn();
   const lines: KeyQueues = new KeyQueues({
     conflicted: ignore,
+    unique: new UniqueTerms(undefined as never),
     engine: {
       findRecord: () => null,
       tryFindRecord: () => null,

@@ -93,6 +93,7 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     failed: (error: unknown) => void failures.push(error),
     transactionPeers: {
       sendToOwner: () => expect.unreachable(),
+      probe: () => expect.unreachable(),
       metrics: { recoveries: 0 },
       loadedValues: new LoadedValues(),
     },

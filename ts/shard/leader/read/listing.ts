@@ -35,6 +35,7 @@ import type {
   ListReply,
 } from "../../protocol/requests.ts";
 import type { HashRange } from "../../protocol/status.ts";
+import type { Holders } from "../unique/unique-terms.ts";
 
 /** The shard that is listed. */
 export interface ListedShard {
@@ -44,6 +45,7 @@ export interface ListedShard {
   readonly indexBuilder: {
     /** See `IndexBuilder.indexedBelow`. */
     indexedBelow(index: number | undefined): number | null;
+    readonly loggedVersion: number;
   };
   /** Reads a page without the keys that have expired at `now`; see `ScanExpiry`. */
   scanAt<Page>(
@@ -65,6 +67,8 @@ export const ABSENT: unique symbol = Symbol("absent");
 
 type Engine = Pick<NativeEngine, "listShard" | "findChunks">;
 
+/** The most keys that a probe reads for one term. Only duplicates make it more than two. */
+const HOLDERS_MAX = 16;
 /** The offset of the expiry field in a record. */
 const RECORD_DUE_AT = 16;
 
@@ -92,7 +96,9 @@ export function isListed(
 export function readIndexed(shard: ListedShard, index: number | undefined): IndexedReply {
   const below = shard.indexBuilder.indexedBelow(index);
   const reply = { type: "indexed", below: below ?? 0, end: shard.range.end } as const;
-  return below === null ? { ...reply, isDropped: true } : reply;
+  if (index === undefined) return reply;
+  const version = shard.indexBuilder.loggedVersion;
+  return below === null ? { ...reply, version, isDropped: true } : { ...reply, version };
 }
 
 /** The reply if the engine has no page: the index is incomplete, or the range has just moved. */
@@ -125,31 +131,63 @@ export function readList(
   });
 }
 
-function replyOf(
-  shard: ListedShard,
-  engine: Engine,
-  page: Buffer,
-  read: ListRead,
-): ListReply | Refusal {
+/** The keys that a declared index lists under some terms, including expired ones. */
+export async function readHolders(
+  engine: Pick<NativeEngine, "listShard">,
+  group: number,
+  { start, end, index, terms }: HashRange & { readonly index: number; readonly terms: string },
+): Promise<Holders | null> {
+  // After a whole term, only an escaped zero byte continues with 0xff.
+  const [lower, upper] = [Buffer.from(terms, "latin1"), Buffer.from(`${terms}\xff`, "latin1")];
+  const read = (from: Uint8Array) =>
+    engine.listShard(group, start, end, from, upper, false, HOLDERS_MAX, 0, false, index);
+  let page = await read(lower);
+  const keys: LookupKey[] = [];
+  let answered = end;
+  while (page !== null) {
+    const { resume, found, ...part } = decodePage(page);
+    answered = Math.min(answered, part.end);
+    for (const { key, hash, fingerprint, encoded } of found)
+      keys.push({ key, hash, fingerprint, encoded, identity: keyIdentity(key) });
+    if (resume === null || keys.length >= HOLDERS_MAX)
+      return { end: answered, keys, isPartial: resume !== null };
+    page = await read(Buffer.from(resume, "latin1"));
+  }
+  return null;
+}
+
+function decodePage(page: Buffer): { end: number; resume: string | null; found: FoundKey[] } {
   let at = 4;
   const nextItem = () => {
     const start = at + 4;
     at = start + page.readUInt32LE(at);
     return start;
   };
-  const end = page.readUInt32LE(0);
   const resume = page.toString("latin1", nextItem(), at) || null;
-  const entries: ListedEntry[] = [];
-  const { now } = shard;
-  let bytes = 0;
+  const found: FoundKey[] = [];
   while (at < page.length) {
     const [hash, fingerprint] = [page.readUInt32LE(at), page.readInt32LE(at + 4)];
     at += 8;
     const ordered = page.toString("latin1", nextItem(), at);
     const encoded = page.subarray(nextItem(), at);
     const record = page.subarray(nextItem(), at);
-    const key = readKey(new Reader(encoded));
-    const found = { key, hash, fingerprint, encoded, record };
+    found.push({ key: readKey(new Reader(encoded)), hash, fingerprint, ordered, encoded, record });
+  }
+  return { end: page.readUInt32LE(0), resume, found };
+}
+
+function replyOf(
+  shard: ListedShard,
+  engine: Engine,
+  page: Buffer,
+  read: ListRead,
+): ListReply | Refusal {
+  const { end, resume, found: keys } = decodePage(page);
+  const entries: ListedEntry[] = [];
+  const { now } = shard;
+  let bytes = 0;
+  for (const found of keys) {
+    const { key, ordered, encoded } = found;
     const answer = answerOf(shard, engine, found, read.query, now);
     if (answer === ABSENT) continue;
     if (answer instanceof Refusal && answer.code !== "QUERY_FAILED") return answer;
@@ -168,6 +206,7 @@ function replyOf(
 
 /** A key of the engine's page. The record is empty if the value is chunked. */
 interface FoundKey extends Omit<LookupKey, "identity"> {
+  readonly ordered: string;
   readonly record: Buffer;
 }
 

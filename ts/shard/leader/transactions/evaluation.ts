@@ -26,6 +26,7 @@ import {
   type TransactionReply,
 } from "../../protocol/transaction-messages.ts";
 import type { QueryExpiry } from "../expiry/expiry.ts";
+import type { UniqueTerms } from "../unique/unique-terms.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
 import { type CommandEnvironment, type Draft, type Savepoint, StagedKey } from "./staged-key.ts";
 
@@ -41,6 +42,7 @@ const NO_RESULT = packAnswer(undefined);
 export interface EvaluatorContext {
   readonly shard: HostedShard & LoadCounter;
   readonly queues: KeyQueues;
+  readonly unique: UniqueTerms;
   readonly queryExpiry: QueryExpiry;
   readonly runner: CommandRunner;
   readonly time: ReplicaContext;
@@ -115,12 +117,11 @@ export class Evaluator {
       evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
     }
     const stage = (cached: CachedKey) => {
-      evaluation.keys.push(new StagedKey(queues.values.refresh(cached)));
+      evaluation.keys.push(new StagedKey(queues.values.refresh(cached), this.context.unique));
       return evaluation.keys.length - 1;
     };
     const unload = (key: StagedKey) => {
-      key.keepUnchangedChunks();
-      key.value = undefined;
+      key.finish();
       queues.unloadIfHeavy(key.cached);
     };
     if (request.members !== undefined && request.isShared === true) {

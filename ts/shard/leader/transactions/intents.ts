@@ -27,6 +27,8 @@ export interface Intent {
   /** `null` if an earlier leader staged the changes. */
   readonly staged: readonly StagedKey[] | null;
   readonly bytes: number;
+  /** The epoch of `UniqueTerms` in which it was evaluated, or -1 if an earlier leader did that. */
+  readonly epoch: number;
   /** When this leader learned of it, and when to recover it, by `performance.now()`. */
   readonly since: number;
   recoverAt: number;
@@ -55,6 +57,11 @@ export class Intents {
 
   get oldest(): number | undefined {
     return this.byAttempt.values().next().value?.since;
+  }
+
+  /** Whether any intent was evaluated before this epoch. */
+  hasBefore(epoch: number): boolean {
+    return (this.byAttempt.values().next().value?.epoch ?? epoch) < epoch;
   }
 
   all(): Iterable<Intent> {

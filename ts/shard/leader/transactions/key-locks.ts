@@ -1,6 +1,7 @@
 /** The keys that transactions hold on a shard's leader, and the reads that wait for them. */
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { Call } from "../../commands/calls.ts";
+import type { Marks } from "../unique/term-marks.ts";
 import { KeyClaim } from "../write/key-claim.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
 
@@ -25,6 +26,8 @@ export class KeyHold {
   readonly granted = new Set<CachedKey>();
   /** Whether it gave up, because its values would take too much memory. */
   isTooHeavy = false;
+  /** The unique terms that its staged changes gain. */
+  marks: Marks | null = null;
 
   /** `onSettled` reports that the hold is complete or too heavy. `fits` weighs each loaded value. */
   constructor(
@@ -89,7 +92,8 @@ export class KeyLocks {
   }
 
   /** Withdraws a hold's claims and frees its keys. `onUnlocked` runs before any waiting read. */
-  release({ claims, granted }: KeyHold, onUnlocked?: (key: CachedKey) => void): void {
+  release({ claims, granted, marks }: KeyHold, onUnlocked?: (key: CachedKey) => void): void {
+    marks?.release();
     for (const claim of claims) {
       claim.isCancelled = true;
       const key = claim.key as CachedKey;

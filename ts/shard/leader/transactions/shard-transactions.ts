@@ -4,10 +4,11 @@ import { Reader } from "../../../base/codec/reader.ts";
 import { Writer, writeByte } from "../../../base/codec/writer.ts";
 import { RaftKVError } from "../../../base/errors.ts";
 import { Batcher } from "../../../base/flow/batcher.ts";
+import { ENDED, within } from "../../../base/flow/deadline.ts";
 import { isClientNode } from "../../../base/limits.ts";
 import type { KeyHash, NativeEngine } from "../../../replica/addon/engine-types.ts";
 import type { SessionId } from "../../../replica/machine/native-machine.ts";
-import type { PackedAnswer } from "../../../replica/machine/result.ts";
+import { type PackedAnswer, packAnswer } from "../../../replica/machine/result.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { KeyCache } from "../../cache/key-cache.ts";
 import type { EntryWriter } from "../../format/entry.ts";
@@ -22,6 +23,7 @@ import {
 import {
   type AttemptId,
   attemptName,
+  type CommitRequest,
   type DecideRequest,
   DONE,
   ELSEWHERE,
@@ -34,9 +36,9 @@ import {
   type ResolveRequest,
   retryFor,
   type TransactionReply,
-  type TransactionRequest,
   UNKNOWN,
 } from "../../protocol/transaction-messages.ts";
+import { FINDING, type Finding, type Gain, uniqueViolation } from "../../protocol/unique-terms.ts";
 import type { TransactionPeers } from "../shard-context.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
 import type { PutGate } from "../write/put-gate.ts";
@@ -47,11 +49,14 @@ import { KeyHold, KeyLocks } from "./key-locks.ts";
 import { type Pause, type PauseKind, Pauses } from "./pauses.ts";
 import { Reservations } from "./reservations.ts";
 import type { StagedKey } from "./staged-key.ts";
+import { termChangesOf } from "./staged-terms.ts";
 
 /** How often a shard with unfinished transactions checks their deadlines. */
 const CHECK_INTERVAL_MS = 100;
 /** The longest that a request queues for its keys. A `reserve` stays for as long as it is repeated. */
 const LOCK_WAIT_MS = 1_000;
+/** The longest that a request holds its keys for the check of its unique terms. */
+const TERM_CHECK_MS = 1_000;
 /** The wait after which a `reserve` is told that it is still queued. */
 const QUEUED_REPLY_MS = 200;
 /** The age at which an intent or record is stuck: the other shard is probably unavailable. */
@@ -65,6 +70,8 @@ const THROTTLED_BYTES_MAX: number = 64 * 1024 * 1024;
 const KEY_PLAN_BYTES = 512;
 /** As in the eviction fence. Recovery makes the home shard trust a prepare's stamp. */
 const STAMP_LEAD_SECONDS_MAX = 60;
+
+const NO_GAINS: readonly Gain[] = [];
 
 const keyWriter = new Writer(256);
 
@@ -91,7 +98,7 @@ export interface ShardTransactionsContext extends EvaluatorContext {
 
 /** A request from its arrival to its reply. */
 class PendingRequest {
-  readonly request: TransactionRequest;
+  readonly request: CommitRequest;
   readonly caller: SessionId;
   /** The name of the reservation that it uses. */
   readonly reservation: string | undefined;
@@ -99,12 +106,14 @@ class PendingRequest {
   since = performance.now();
   reply: (reply: TransactionReply) => void;
   hold: KeyHold | null = null;
+  /** Whether its operations have run, and it keeps its keys until it is proposed or refused. */
+  isStaged = false;
   /** Whether its section may be in the log. */
   isProposed = false;
   /** Its share of `proposedBytes`. */
   bytes = 0;
 
-  constructor(request: TransactionRequest, caller: SessionId, reply: PendingRequest["reply"]) {
+  constructor(request: CommitRequest, caller: SessionId, reply: PendingRequest["reply"]) {
     this.request = request;
     this.caller = caller;
     this.reply = reply;
@@ -172,8 +181,18 @@ export class ShardTransactions {
     return this.pending.size === 0 && this.context.queues.held.size === 0;
   }
 
+  /** Whether a backup has paused the shard. */
+  get isInBackupCut(): boolean {
+    return this.pauses.has("backup");
+  }
+
+  /** See `UniqueTermsContext`. */
+  hasIntentBefore(epoch: number): boolean {
+    return this.intents.hasBefore(epoch);
+  }
+
   /** Serves a valid request. For a keyed one, the caller must have confirmed leadership. */
-  handle(request: TransactionRequest, caller: SessionId): Promise<TransactionReply> {
+  handle(request: CommitRequest, caller: SessionId): Promise<TransactionReply> {
     if (!this.isLeading) return Promise.resolve(ELSEWHERE);
     return new Promise((resolve) => {
       const pending = new PendingRequest(request, caller, resolve);
@@ -283,7 +302,7 @@ export class ShardTransactions {
       const hold = this.locks.seize(cached);
       for (const [at, key] of cached.entries()) if (keys[at]?.isWrite) this.locks.lock(key);
       const recoverAt = since + INHERITED_RECOVERY_DELAY_MS;
-      this.intents.add({ ...intent, hold, staged: null, since, recoverAt });
+      this.intents.add({ ...intent, hold, staged: null, epoch: -1, since, recoverAt });
     }
     for (const record of records) this.records.add(record);
     if (intents.length + records.length > 0) this.watch();
@@ -392,6 +411,7 @@ export class ShardTransactions {
     const isPrepare = request.type === "prepare";
     if (isPrepare ? this.pauses.isAny : this.pauses.has("handoff")) return retryFor("moved");
     if (this.isOverloadedFor(request)) return retryFor("overloaded");
+    if (this.context.unique.isBehind) return retryFor("moved");
     const current = Math.floor(this.context.time.now / 1000);
     if (isPrepare && request.home[2] >= current + STAMP_LEAD_SECONDS_MAX)
       return { type: "badStamp", current };
@@ -462,7 +482,7 @@ export class ShardTransactions {
 
   private evaluate(pending: PendingRequest): void {
     const { hold, caller } = pending;
-    if (hold === null || pending.isProposed || !this.pending.has(pending)) return;
+    if (hold === null || pending.isStaged || !this.pending.has(pending)) return;
     const { queues, time, shard } = this.context;
     if (hold.isTooHeavy) {
       this.refuse(pending, tooHeavy(queues.heldBytesMax));
@@ -498,9 +518,62 @@ export class ShardTransactions {
       pending.bytes = bytes;
       this.proposedBytes += bytes;
       for (const key of keys) if (key.changes > 0) this.locks.lock(key.cached);
-      if (request.type === "prepare") this.prepare(pending, request, evaluation);
-      else this.decide(pending, request, evaluation);
+      this.stage(pending, request, evaluation);
     }
+  }
+
+  /**
+   * Marks the unique terms that the request's keys gain, and logs it. The home shard first checks the
+   * terms of all shards, because only then is it known which terms the other keys give up. A client of
+   * 0.4.0 does not relay them, so its participants check their own.
+   */
+  private stage(
+    pending: PendingRequest,
+    request: PrepareRequest | DecideRequest,
+    evaluation: Evaluation,
+  ): void {
+    const { unique } = this.context;
+    const writer = attemptName(attemptOf(pending.caller, request.request));
+    pending.isStaged = true;
+    let own = NO_GAINS;
+    if (unique.isAny) {
+      const { gains, losses } = termChangesOf(unique, evaluation.keys, request.isShared === true);
+      (pending.hold as KeyHold).marks = unique.mark(writer, gains, losses);
+      own = gains;
+    }
+    if (request.type === "decide") {
+      const gains = request.gains === undefined ? own : [...own, ...request.gains];
+      this.checkTerms(pending, writer, gains, () => this.decide(pending, request, evaluation));
+    } else if (request.relaysGains === true) this.prepare(pending, request, evaluation, own);
+    else this.checkTerms(pending, writer, own, () => this.prepare(pending, request, evaluation));
+  }
+
+  /** Calls `proceed` if the terms are free. After contention, the coordinator backs off and retries. */
+  private checkTerms(
+    pending: PendingRequest,
+    writer: string,
+    gains: readonly Gain[],
+    proceed: () => void,
+  ): void {
+    const { unique } = this.context;
+    const { epoch } = unique;
+    if (gains.length === 0) {
+      proceed();
+      return;
+    }
+    const conclude = (findings: readonly Finding[]) => {
+      const taken = gains[findings.indexOf(FINDING.taken)];
+      if (taken !== undefined)
+        this.refuse(pending, { type: "failed", answer: packAnswer(uniqueViolation(taken)) });
+      else if (findings.includes(FINDING.unreachable)) this.refuse(pending, retryFor("moved"));
+      else if (findings.includes(FINDING.contended) || epoch !== unique.epoch)
+        this.refuse(pending, retryFor("outdated"));
+      else proceed();
+    };
+    void within(unique.probe(writer, gains), TERM_CHECK_MS, undefined).then((findings) => {
+      if (this.pending.has(pending))
+        this.later(() => conclude(findings === ENDED ? [FINDING.unreachable] : findings));
+    });
   }
 
   /** Moves the keys of a request to its reservation, if it has one. */
@@ -535,8 +608,14 @@ export class ShardTransactions {
     pending.reply(reply);
   }
 
-  private prepare(pending: PendingRequest, request: PrepareRequest, evaluation: Evaluation): void {
+  private prepare(
+    pending: PendingRequest,
+    request: PrepareRequest,
+    evaluation: Evaluation,
+    gains: readonly Gain[] = NO_GAINS,
+  ): void {
     const { keys: staged, results, bytes } = evaluation;
+    const { epoch } = this.context.unique;
     const { home } = request;
     const attempt = attemptOf(pending.caller, request.request);
     const write = (w: Writer, writer: EntryWriter) => {
@@ -549,9 +628,15 @@ export class ShardTransactions {
       const [hold, since] = [pending.hold as KeyHold, performance.now()];
       // A slow log must not get every attempt aborted.
       const recoverAt = since + RECOVERY_DELAY_MS + 4 * this.context.queues.inFlight.commitMs;
-      this.intents.add({ attempt, position, home, hold, staged, bytes, since, recoverAt });
+      this.intents.add({ attempt, position, home, hold, staged, bytes, epoch, since, recoverAt });
       pending.hold = null;
-      this.finish(pending, { type: "done", results, position, bytes });
+      this.finish(pending, {
+        type: "done",
+        results,
+        position,
+        bytes,
+        ...(gains.length > 0 && { gains }),
+      });
     });
   }
 
@@ -699,7 +784,7 @@ export class ShardTransactions {
   private isDrained(kind: PauseKind): boolean {
     const requests = [...this.pending].map(({ request }) => request.type);
     if (!this.intents.isEmpty || requests.includes("prepare")) return false;
-    if (kind === "backup") return true;
+    if (kind === "backup") return this.context.unique.marks.isEmpty;
     // Refusals are logged all the while, but leave nothing behind.
     const holdsKeys = [...this.pending].some(({ hold }) => hold !== null);
     return this.records.isEmpty && !holdsKeys && !this.pauses.has("backup");

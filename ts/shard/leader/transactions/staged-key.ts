@@ -17,6 +17,8 @@ import {
 } from "../../module/alarms.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
+import type { UniqueTerm } from "../../protocol/unique-terms.ts";
+import type { UniqueTerms } from "../unique/unique-terms.ts";
 import { unstorable } from "../write/executor.ts";
 
 /** The effect of one command, or of several if no hook needs them apart. */
@@ -34,7 +36,17 @@ export type Draft = readonly [
   load: number,
   isObserved: boolean,
   steps: readonly Step[],
+  passedTerms?: readonly UniqueTerm[],
 ];
+
+/** A key's terms in the unique indexes. */
+export interface StagedTerms {
+  readonly committed: readonly UniqueTerm[];
+  /** Set by `StagedKey.finish`. */
+  staged: readonly UniqueTerm[];
+  /** Those after each command. */
+  readonly passed: Set<UniqueTerm>;
+}
 
 /** What a command needs from its shard. */
 export interface CommandEnvironment {
@@ -69,6 +81,9 @@ export class StagedKey {
   size: number;
   ends: number;
   load = 0;
+  /** `null` without unique indexes. */
+  readonly terms: StagedTerms | null;
+  private readonly unique: Pick<UniqueTerms, "termsOf">;
   private alarms: Alarms | null;
   private chunked: ChunkedValue | null;
   private steps: Step[] = [];
@@ -78,7 +93,10 @@ export class StagedKey {
   private encoded: Uint8Array | null = null;
 
   /** `cached` must be loaded. */
-  constructor(cached: CachedKey) {
+  constructor(cached: CachedKey, unique: Pick<UniqueTerms, "isAny" | "termsOf">) {
+    const committed = unique.isAny ? unique.termsOf(cached.value) : null;
+    this.terms = committed && { committed, staged: committed, passed: new Set() };
+    this.unique = unique;
     this.cached = cached;
     this.version = cached.version;
     this.value = cached.value;
@@ -122,11 +140,15 @@ export class StagedKey {
   }
 
   toDraft(isObserved: boolean): Draft {
-    return [this.version, this.load, isObserved, this.steps];
+    const { version, load, steps, terms } = this;
+    return terms
+      ? [version, load, isObserved, steps, [...terms.passed]]
+      : [version, load, isObserved, steps];
   }
 
   /** Continues from a draft of the same version. */
-  resume([, load, , steps]: Draft): void {
+  resume([, load, , steps, passedTerms]: Draft): void {
+    for (const term of passedTerms ?? []) this.terms?.passed.add(term);
     this.load = load;
     this.steps = [...steps];
     this.readLastChange();
@@ -173,6 +195,8 @@ export class StagedKey {
     this.load += runner.load;
     try {
       const [change, content] = this.advance(next, runner);
+      if (this.terms !== null)
+        for (const term of this.unique.termsOf(next)) this.terms.passed.add(term);
       const event = isObserved ? ([encodedArgument, encodeResult(result)] as const) : null;
       this.add([change, content, this.size, encodeExpiryField(this.ends, this.alarms), event]);
       return result;
@@ -209,8 +233,18 @@ export class StagedKey {
     return true;
   }
 
+  /** Releases the value after the last operation. */
+  finish(): void {
+    if (this.terms !== null && this.isWrite) {
+      this.decode();
+      this.terms.staged = this.unique.termsOf(this.value);
+    }
+    this.keepUnchangedChunks();
+    this.value = undefined;
+  }
+
   /** Returns a large Map to the cache if all commands on it have failed. */
-  keepUnchangedChunks(): void {
+  private keepUnchangedChunks(): void {
     if (this.chunked === null || this.isShared || this.isWrite) return;
     this.chunked.revert();
     [this.size, this.ends] = [this.cached.size, this.cached.ends];

@@ -15,6 +15,7 @@ import { applyBulk, type BulkOperationsContext, resultOf } from "./bulk-entries.
 /** Returns `false` if it must run again after the work that it has just started. */
 export function place(context: BulkOperationsContext, call: Call, command: PlaceCommand): boolean {
   const { queues, keys, settled, range } = context;
+  const { checks } = queues;
   const now = context.now();
   const ended = new Set<CachedKey>();
   const find = (image: EntryImage) => {
@@ -46,6 +47,8 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     () => result,
     (key, perKeyCall) => {
       const { value, size, ends, alarms } = images.get(key) as EntryImage;
+      const terms = checks.isEnforcing ? checks.termsOf(queues.values.refresh(key).value) : null;
+      if (terms !== null) checks.replaced(key, terms, value);
       key.add(perKeyCall);
       key.set(value, size);
       key.isFresh = true;

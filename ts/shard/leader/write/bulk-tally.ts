@@ -43,10 +43,20 @@ export class BulkTally {
     } catch (thrown) {
       discardBatch(key, unstorable(thrown));
     }
-    if (!(call.result instanceof Refusal)) return;
-    this.firstRefusal ??= call.result;
-    if (++this.failed <= BULK_FAILURES_MAX)
-      this.failures.push({ key: key.key, message: call.result.message });
+    if (call.result instanceof Refusal) this.countFailure(key, call.result);
+  }
+
+  /** Undoes a key's change, because a unique index refuses it. */
+  refuse(key: CachedKey, refusal: Refusal): void {
+    if (key.first?.result instanceof Refusal) return;
+    discardBatch(key, refusal);
+    this.changed--;
+    this.countFailure(key, refusal);
+  }
+
+  private countFailure({ key }: CachedKey, refusal: Refusal): void {
+    this.firstRefusal ??= refusal;
+    if (++this.failed <= BULK_FAILURES_MAX) this.failures.push({ key, message: refusal.message });
   }
 }
 

@@ -21,6 +21,7 @@ import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
 import type { ShardObserver } from "../../module/observer.ts";
 import { unreadableRefusal, WITHDRAWN } from "../../protocol/refusals.ts";
 import { hookImageBytes, hookImageOf } from "../hooks/images.ts";
+import type { CheckedBatches } from "../unique/checked-batches.ts";
 import type { ShardIds } from "./shard-ids.ts";
 
 /** Time spent rolling back failed commands after which later ones wait for the next batch. */
@@ -45,6 +46,7 @@ export interface ExecutorContext {
   backlogRefusal(): Refusal | null;
   /** The stored result or the refusal for an idempotency key, or `RUN_AGAIN`. */
   storedResult(key: CachedKey, id: IdempotencyKey): Result | typeof RUN_AGAIN;
+  readonly checks: Pick<CheckedBatches, "termsOf" | "changed">;
 }
 
 /** Runs commands in sequence on a key's cached value, and rolls back those that fail. */
@@ -79,7 +81,7 @@ export class Executor {
   /** Runs a command on the value left by its predecessor. */
   run(key: CachedKey, call: Call): void {
     const { runner } = this;
-    const { time } = this.context;
+    const { time, checks } = this.context;
     const { value, size, chunked, endsAfter: endsBefore, alarmsAfter: alarmsBefore } = key;
     const observer = this.context.observer();
     const hasHookEvents = observes(observer, key);
@@ -90,6 +92,7 @@ export class Executor {
       addUnrun(key, call, WITHDRAWN);
       return;
     }
+    const terms = checks.termsOf(value);
     chunked?.watch(true);
     // A refused alarm would count as failed, and commands would overtake it.
     const mayBeRefused = observer?.effect !== undefined && key.firedAlarm === null;
@@ -106,6 +109,7 @@ export class Executor {
       if (!isPrimitive(value)) this.rollBack(key);
       return;
     }
+    if (terms !== null) checks.changed(key, terms, next);
     const nextSize = next === undefined ? 0 : runner.nextSize;
     // Hook images and chunks are derived from the value, so they ignore an "unchanged" hint.
     const isKnown =

@@ -23,17 +23,28 @@ import {
   FENCE_EFFECT,
   notYet,
   RUN_AGAIN,
+  stale,
 } from "../../format/entry.ts";
 import { nextDueTime } from "../../module/alarms.ts";
 import type { ShardObserver } from "../../module/observer.ts";
+import { keyLocked } from "../../protocol/refusals.ts";
 import { type AlarmContext, fireAlarm } from "../expiry/alarm.ts";
 import { changesIn, notifyCommand, notifyExpiry } from "../hooks/images.ts";
 import { DeliveryMark, deliverPending } from "../hooks/pending-events.ts";
 import { HookRetryQueue } from "../hooks/retry-queue.ts";
+import { CheckedBatches, type Verdict } from "../unique/checked-batches.ts";
+import type { UniqueTerms } from "../unique/unique-terms.ts";
 import { BulkTally } from "./bulk-tally.ts";
 import { DeferredKeys } from "./deferred-keys.ts";
 import { EntrySessions } from "./entry-sessions.ts";
-import { callsWithCaller, Executor, type ExecutorContext, isLate, writeBatch } from "./executor.ts";
+import {
+  callsWithCaller,
+  discardBatch,
+  Executor,
+  type ExecutorContext,
+  isLate,
+  writeBatch,
+} from "./executor.ts";
 import { KeyClaim } from "./key-claim.ts";
 import {
   Admission,
@@ -58,13 +69,17 @@ const HELD_BYTES_MIN: number = 32 * 1024 * 1024;
 
 /** The dependencies of `KeyQueues`. */
 export interface KeyQueuesContext
-  extends Omit<ExecutorContext, "refresh" | "committed" | "storedResult" | "backlogRefusal"> {
+  extends Omit<
+    ExecutorContext,
+    "refresh" | "committed" | "storedResult" | "backlogRefusal" | "checks"
+  > {
   readonly engine: AsyncLoaderContext["engine"] &
     ShardIdsContext["engine"] &
     Pick<NativeEngine, "findRecord" | "pendingHookEvents"> &
     Pick<NativeEngine, "propose" | "mayPropose" | "shouldProposeEarly">;
   readonly group: number;
   readonly ids: IdSettings;
+  readonly unique: UniqueTerms;
   readonly heap: AdmissionContext["heap"];
   /** This node's id. */
   readonly node: number;
@@ -128,6 +143,7 @@ export class KeyQueues {
   readonly deferred: DeferredKeys;
   readonly values: ValueLoader;
   readonly ids: ShardIds;
+  readonly checks: CheckedBatches;
   /** Keys whose batches have not been proposed yet. */
   private open: CachedKey[] = [];
   private sections: ControlSection[] = [];
@@ -187,6 +203,8 @@ export class KeyQueues {
     const send = (write: ControlSection["write"]) =>
       this.batch({ call: null, write, onResult: () => undefined });
     this.ids = new ShardIds({ engine, group, settings: context.ids, resume, resumeKey, send });
+    const name = `${context.node}-${group}`;
+    this.checks = new CheckedBatches({ unique: context.unique, name, resume });
     const refresh = (key: CachedKey) => this.values.refresh(key);
     this.hookQueue = new HookRetryQueue({
       engine,
@@ -198,6 +216,7 @@ export class KeyQueues {
     this.executor = new Executor({
       refresh,
       ...context,
+      checks: this.checks,
       committed: (key) => this.values.read(key),
       backlogRefusal: () => this.hookQueue.refusal,
       storedResult: (key, id) => this.ids.find(key.encoded, id, this.sessions.senders),
@@ -380,7 +399,8 @@ export class KeyQueues {
   get isIdle(): boolean {
     const isWritten = this.unproposed + this.sections.length + this.inFlight.size === 0;
     const isLoaded = this.loader.isIdle && this.ids.waiting.length === 0;
-    return isWritten && isLoaded && this.admission.isIdle && this.deferred.isIdle;
+    const isChecked = this.checks.checking.size === 0;
+    return isWritten && isLoaded && isChecked && this.admission.isIdle && this.deferred.isIdle;
   }
 
   private get unproposed(): number {
@@ -392,7 +412,7 @@ export class KeyQueues {
     const written = this.inFlight.parts.filter((part) => part instanceof CachedKey);
     const { open, loader, admission, deferred, held } = this;
     const waiting = [...loader.loading, ...admission.waiting, ...deferred.waiting, ...held];
-    return [...open, ...written, ...waiting, ...this.ids.waiting];
+    return [...open, ...written, ...waiting, ...this.ids.waiting, ...this.checks.checking];
   }
 
   /** Calls back once the latest entry is applied. Returns `false` if it already is. */
@@ -435,10 +455,23 @@ export class KeyQueues {
       bytes += Math.max(key.measure(), key.bytes) + key.extraBytes;
       done.push(key);
     }
-    call.result = resultOf(next);
+    this.open = [];
+    const propose = () => this.writeBulk(done, call, resultOf(next));
+    const conclude = (verdict: Verdict) => {
+      const tally = change instanceof BulkTally ? change : null;
+      const refusal = refusalOfStep(verdict, call, tally);
+      if (refusal === null) return propose();
+      for (const key of done) this.runAgain(key);
+      this.context.settled(call, refusal);
+    };
+    if (this.checks.checkBulk(done, conclude)) this.sessions.clear();
+    else propose();
+  }
+
+  private writeBulk(done: readonly CachedKey[], call: Call, result: Result): void {
+    call.result = result;
     done[0]?.add(call);
     this.sessions.add(call);
-    this.open = [];
     this.executed = 0;
     // A tally has checked its values, and a restored one may be the work of many commands.
     this.write(done, 0, Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
@@ -506,6 +539,7 @@ export class KeyQueues {
 
   /** Proposes all pending batches and sections. */
   flush(): void {
+    if (this.checks.hasGains) this.open = this.open.filter((key) => !this.startsCheck(key));
     const { open, batched, sections } = this;
     if (open.length + batched.length + sections.length === 0) return;
     const parts = [...open, ...batched, ...sections];
@@ -516,6 +550,30 @@ export class KeyQueues {
     this.sections = [];
     for (let from = 0; from < parts.length; ) from = this.write(parts, from);
     this.sessions.clear();
+  }
+
+  /** Holds back a batch that gives its key a new unique term. Returns whether it did. */
+  private startsCheck(key: CachedKey): boolean {
+    if (!this.checks.needsCheck(key)) return false;
+    this.checks.check(key, (verdict) => {
+      if (verdict.type === "void") return this.runAgain(key);
+      const refusal = verdict.type === "checked" ? verdict.violations.get(key) : verdict.refusal;
+      if (refusal !== undefined) {
+        this.checks.ended(key);
+        discardBatch(key, refusal);
+      }
+      if (this.sessions.isFull) this.flush();
+      for (const call of callsWithCaller(key.batch)) this.sessions.add(call);
+      this.open.push(key);
+    });
+    return true;
+  }
+
+  /** Discards a batch that was never proposed, and dispatches its commands again. */
+  private runAgain(key: CachedKey): void {
+    key.invalidate();
+    this.deferred.begin();
+    this.resumeKey(key, callsWithCaller(key.batch));
   }
 
   /**
@@ -570,6 +628,7 @@ export class KeyQueues {
     this.admission.clear();
     this.deferred.clear();
     this.ids.waiting = [];
+    this.checks.clear();
     this.inFlight.clear();
     this.timedMutations = this.executed = this.blocked = 0;
     this.mark.clear();
@@ -620,6 +679,7 @@ export class KeyQueues {
   /** Starts the key's next batch, with the commands in `first` ahead of the queued ones. */
   private resumeKey(key: CachedKey, first: readonly Call[]): void {
     key.begin();
+    this.checks.ended(key);
     if (first.length === 0 && this.deferred.defers(key)) return;
     // Refused commands and failed alarms take precedence over a TTL extension.
     if (key.ttlExtension !== null && first.length === 0 && key.alarmError === null)
@@ -649,7 +709,7 @@ export class KeyQueues {
     this.executor.run(this.values.refresh(key), call);
     this.admission.ran(key, extraBytes);
     const isFull = key.isFull || key.hasTooManyFailures(this.inFlight.commitMs);
-    if (isFull || this.admission.hasMuchToWrite) key.seal();
+    if (isFull || this.admission.hasMuchToWrite || this.checks.needsCheck(key)) key.seal();
   }
 
   /** Proposes one entry, starting at `parts[from]`. Returns the index of the first part left. */
@@ -682,6 +742,20 @@ export class KeyQueues {
     writer.propose(engine, group, this.inFlight.add(written, first, length));
     return end;
   }
+}
+
+/**
+ * Why a bulk step cannot be proposed after its check, or `null`. With a tally, a violation fails only
+ * its own key.
+ */
+function refusalOfStep(verdict: Verdict, call: Call, tally: BulkTally | null): Result | null {
+  if (call.request < call.sender.acknowledged) return stale();
+  if (verdict.type !== "checked") return keyLocked();
+  for (const [key, refusal] of verdict.violations) {
+    if (tally === null) return refusal;
+    tally.refuse(key, refusal);
+  }
+  return null;
 }
 
 /** Whether the key's batch consists only of a query's TTL extension. */

@@ -1,0 +1,66 @@
+/** Asks all shards of a keyspace whether terms of its unique indexes are free. */
+import { HASH_END } from "../../base/limits.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
+import type { TransactionReply } from "../../shard/protocol/transaction-messages.ts";
+import {
+  FINDING,
+  type Finding,
+  type Gain,
+  type ProbeRequest,
+} from "../../shard/protocol/unique-terms.ts";
+
+/** A keyspace as this node knows it. Its shards may be outdated. */
+export interface ProbedKeyspace {
+  readonly number: number;
+  readonly shards: readonly HashRange[];
+}
+
+/** The dependencies of `probeShards`. */
+export interface ProbeContext {
+  keyspace(name: string): ProbedKeyspace | undefined;
+  sendToOwner(keyspace: number, hash: number, request: ProbeRequest): Promise<TransactionReply>;
+}
+
+/**
+ * Resolves to one finding per gain, as soon as all are taken or all shards have answered. Requests
+ * name hash ranges, and the replies must cover them, so a split or merge cannot hide a key.
+ */
+export function probeShards(
+  context: ProbeContext,
+  writer: string,
+  gains: readonly Gain[],
+): Promise<Finding[]> {
+  const findings = new Map<Gain, Finding>(gains.map((gain) => [gain, FINDING.free]));
+  return new Promise((resolve) => {
+    let taken = 0;
+    const end = () => resolve([...findings.values()]);
+    const record = (own: readonly Gain[], found: readonly Finding[]) => {
+      for (const [at, gain] of own.entries()) {
+        const finding = found[at] ?? FINDING.unreachable;
+        if (finding <= (findings.get(gain) as Finding)) continue;
+        findings.set(gain, finding);
+        if (finding === FINDING.taken && ++taken === gains.length) end();
+      }
+    };
+    const probe = async (keyspace: number, { start, end }: HashRange, own: readonly Gain[]) => {
+      while (start < end) {
+        const request = { type: "probe", start, end, writer, gains: own } as const;
+        const reply = await context.sendToOwner(keyspace, start, request);
+        if (reply.type !== "probed" || reply.end <= start) return record(own, []);
+        record(own, reply.findings);
+        start = reply.end;
+      }
+    };
+    const probes = [...new Set(gains.map(({ keyspace }) => keyspace))].flatMap((name) => {
+      const own = gains.filter(({ keyspace }) => keyspace === name);
+      const keyspace = context.keyspace(name);
+      if (keyspace === undefined) return [Promise.resolve(record(own, []))];
+      // The ranges cover all hashes, whatever the directory shows during a transfer.
+      const starts = [0, ...keyspace.shards.map(({ start }) => start)];
+      return starts.map((start, at) =>
+        probe(keyspace.number, { start, end: starts[at + 1] ?? HASH_END }, own),
+      );
+    });
+    void Promise.all(probes).then(end);
+  });
+}

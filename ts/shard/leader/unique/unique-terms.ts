@@ -1,0 +1,204 @@
+/** A shard leader's part in unique indexes. docs/internals/unique-indexes.md has the design. */
+import { type Key, keyIdentity } from "../../../base/codec/key.ts";
+import { type IndexSet, NO_INDEXES } from "../../../base/indexes/definition.ts";
+import { hasNullTerm, TermReader } from "../../../base/indexes/terms.ts";
+import type { ShardEntry } from "../../protocol/entry.ts";
+import type { LookupKey } from "../../protocol/hosted-shard.ts";
+import type { HashRange } from "../../protocol/status.ts";
+import {
+  FINDING,
+  type Finding,
+  type Gain,
+  type ProbeReply,
+  type ProbeRequest,
+  partsOf,
+  type UniqueTerm,
+  uniqueTerm,
+} from "../../protocol/unique-terms.ts";
+import { type Losses, type Marks, TermMarks } from "./term-marks.ts";
+
+/** The longest that a probe waits for a rival's marks. It is then repeated. */
+const MARK_WAIT_MS = 250;
+
+/** The keys that a shard's index lists under a term, expired ones included. */
+export interface Holders {
+  /** The hash up to which the shard has answered. */
+  readonly end: number;
+  readonly keys: readonly LookupKey[];
+  /** Whether there may be further keys. */
+  readonly isPartial: boolean;
+}
+
+/** The dependencies of `UniqueTerms`. */
+export interface UniqueTermsContext {
+  readonly keyspace: string;
+  owns(hash: number): boolean;
+  /** Reads the engine's index. `null`: it is incomplete, or the range has moved. */
+  holdersOf(index: number, terms: string, range: HashRange): Promise<Holders | null>;
+  /** Whether a key certainly exists: it is neither locked nor due to expire. Starts a due expiry. */
+  isSettled(key: LookupKey): boolean;
+  /** Proposes an empty entry. Resolves once it is applied or may have been lost. */
+  barrier(): Promise<void>;
+  /** Whether an intent was evaluated before this epoch, so that its terms are not marked. */
+  hasIntentBefore(epoch: number): boolean;
+  /** Whether a backup is taking its cut, in which no term may move between shards. */
+  isPaused(): boolean;
+  /** Probes all shards of the gains' keyspaces. Never rejects. */
+  probe(writer: string, gains: readonly Gain[]): Promise<Finding[]>;
+}
+
+/**
+ * A write that gives a key a new term first marks the term on its own shard, then probes all shards,
+ * and is proposed only if none has a key or a mark with that term. Of two rivals, at least one
+ * therefore sees the other. Marks are not replicated: whatever could hide one starts a new *epoch*,
+ * in which earlier checks are void and no probe is answered until earlier entries are applied.
+ */
+export class UniqueTerms {
+  /** Whether the keyspace has an enforced unique index, or may have one. */
+  isAny = false;
+  epoch = 0;
+  readonly marks: TermMarks = new TermMarks();
+  private readonly context: UniqueTermsContext;
+  private indexes: IndexSet = NO_INDEXES;
+  /** The version of the indexes in the shard's log when this node began to lead. */
+  private loggedVersion = 0;
+  private readers = new Map<number, TermReader>();
+  /** The last epoch whose barrier was applied, and the barrier of this one. */
+  private settledEpoch = -1;
+  private barrier: Promise<void> | null = null;
+
+  constructor(context: UniqueTermsContext) {
+    this.context = context;
+  }
+
+  /** The version of the indexes that this node knows. */
+  get version(): number {
+    return this.indexes.version;
+  }
+
+  /** Whether an earlier leader knew newer indexes. Writes wait until the local directory has them. */
+  get isBehind(): boolean {
+    return this.indexes.version < this.loggedVersion;
+  }
+
+  /** Starts leading a shard whose log has this version of the indexes. */
+  begin(loggedVersion: number): void {
+    this.loggedVersion = loggedVersion;
+    this.isAny = this.readers.size > 0 || this.isBehind;
+    this.beginEpoch();
+  }
+
+  /** Enforces a newer set of indexes. All batches that ran before must have been flushed. */
+  setIndexes(indexes: IndexSet): void {
+    const enforced = indexes.indexes.filter(({ unique, stage }) => unique && stage !== "building");
+    this.indexes = indexes;
+    this.readers = new Map(enforced.map((index) => [index.number, new TermReader(index)]));
+    this.begin(this.loggedVersion);
+  }
+
+  /** Call when leadership or a proposal may have been lost, or the shard's range has changed. */
+  beginEpoch(): void {
+    this.epoch++;
+    this.barrier = null;
+    this.marks.clear();
+  }
+
+  /** A value's terms in the enforced indexes. */
+  termsOf(value: unknown): UniqueTerm[] {
+    const found: UniqueTerm[] = [];
+    for (const [number, reader] of this.readers) {
+      const terms = reader.encode(value);
+      if (typeof terms === "string" && !hasNullTerm(terms)) found.push(uniqueTerm(number, terms));
+    }
+    return found;
+  }
+
+  /** The gains of a key that had the terms `before`. Those of a dropped index are omitted. */
+  gainsOf(
+    { key, hash }: Pick<ShardEntry, "key" | "hash">,
+    before: readonly UniqueTerm[],
+    after: Iterable<UniqueTerm>,
+  ): Gain[] {
+    const gains: Gain[] = [];
+    const { keyspace } = this.context;
+    for (const term of after) {
+      const index = before.includes(term) ? undefined : this.readers.get(partsOf(term)[0])?.index;
+      if (index !== undefined)
+        gains.push({ keyspace, index: index.name, term, key: key as Key, hash });
+    }
+    return gains;
+  }
+
+  /** Marks a write's gains on this shard. The caller releases them once the write has an outcome. */
+  mark(writer: string, gains: readonly Gain[], losses: Losses): Marks {
+    return this.marks.add(writer, this.context.isPaused() ? [] : gains, losses);
+  }
+
+  /** Asks all shards about gains that have been marked. The result has one finding for each. */
+  async probe(writer: string, gains: readonly Gain[]): Promise<Finding[]> {
+    // The caller may be flushing, and this shard's own answer may flush again.
+    await Promise.resolve();
+    return this.context.probe(writer, gains);
+  }
+
+  /** Serves a probe, once leadership has been confirmed. `null`: it must be sent again. */
+  async answer(request: ProbeRequest): Promise<ProbeReply | null> {
+    const { epoch, context } = this;
+    if (this.isBehind || !context.owns(request.start)) return null;
+    if (this.settledEpoch !== epoch) await this.settle();
+    if (this.epoch !== epoch) return null;
+    const isInDoubt = context.hasIntentBefore(epoch);
+    let { end } = request;
+    const find = async (gain: Gain): Promise<Finding> => {
+      const [index, terms] = partsOf(gain.term);
+      if (this.isDropped(index)) return FINDING.free;
+      // Marks come first, because a write is in the index by the time that they are released.
+      const marked = await this.findMark(request, gain);
+      const holders = await context.holdersOf(index, terms, request);
+      if (holders === null) return FINDING.unreachable;
+      end = Math.min(end, holders.end);
+      const held = this.findHolder(request.writer, gain, holders);
+      return Math.max(marked, held, isInDoubt ? FINDING.contended : FINDING.free) as Finding;
+    };
+    const findings = await Promise.all(request.gains.map(find));
+    return this.epoch === epoch ? { type: "probed", end, findings } : null;
+  }
+
+  private async settle(): Promise<void> {
+    const { epoch } = this;
+    this.barrier ??= this.context.barrier();
+    await this.barrier;
+    if (this.epoch === epoch) this.settledEpoch = epoch;
+  }
+
+  private isDropped(index: number): boolean {
+    const { version, indexes } = this.indexes;
+    return index <= version && !indexes.some(({ number }) => number === index);
+  }
+
+  /**
+   * Waits only for a rival of lower rank, so probes cannot deadlock. A rival that marks the term later
+   * will find this writer's mark.
+   */
+  private async findMark({ writer, start, end }: ProbeRequest, gain: Gain): Promise<Finding> {
+    const { term, key, hash } = gain;
+    const marks = this.marks.on(term);
+    if (marks?.writer === writer)
+      return marks.keys.get(term) === keyIdentity(key) ? FINDING.free : FINDING.taken;
+    if (marks !== undefined && marks.writer < writer) await marks.released(MARK_WAIT_MS);
+    // The writer's own mark must be on the shard of its key.
+    const isUnmarked = hash >= start && hash < end && this.context.owns(hash);
+    return isUnmarked || marks?.keys.has(term) ? FINDING.contended : FINDING.free;
+  }
+
+  private findHolder(writer: string, gain: Gain, { keys, isPartial }: Holders): Finding {
+    let finding: Finding = isPartial ? FINDING.contended : FINDING.free;
+    for (const holder of keys) {
+      const losses = this.marks.lossesOf(writer, holder.key);
+      if (holder.identity === keyIdentity(gain.key) || losses?.includes(gain.term)) continue;
+      if (losses !== undefined || this.context.isSettled(holder)) return FINDING.taken;
+      finding = FINDING.contended;
+    }
+    return finding;
+  }
+}

@@ -1,0 +1,88 @@
+/**
+ * The messages and refusals that keep indexes unique (docs/internals/unique-indexes.md). Field names
+ * are wire format, and the refusals are recognized by their texts.
+ */
+import type { Key } from "../../base/codec/key.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
+import { describeOwner } from "../module/describe.ts";
+
+/** An index's number and a value's encoded terms in it, as one string that can be a `Map` key. */
+export type UniqueTerm = string;
+
+/** A term that a write gives to a key. */
+export interface Gain {
+  readonly keyspace: string;
+  /** The name of the index. */
+  readonly index: string;
+  readonly term: UniqueTerm;
+  readonly key: Key;
+  readonly hash: number;
+}
+
+/** Asks a shard whether any of its keys has, or is about to have, the terms of a writer's gains. */
+export interface ProbeRequest {
+  readonly type: "probe";
+  /** The hashes to answer for. The shard must own the first. */
+  readonly start: number;
+  readonly end: number;
+  readonly writer: string;
+  readonly gains: readonly Gain[];
+}
+
+/**
+ * What a probe found for one gain. Of several shards' findings, the highest counts.
+ * - `unreachable`: a shard did not answer, or its index is incomplete.
+ * - `contended`: another write in flight decides.
+ */
+export const FINDING = { free: 0, contended: 1, unreachable: 2, taken: 3 } as const;
+export type Finding = (typeof FINDING)[keyof typeof FINDING];
+
+/** The findings for the hashes from a probe's start to `end`. */
+export interface ProbeReply {
+  readonly type: "probed";
+  readonly end: number;
+  readonly findings: readonly Finding[];
+}
+
+export function uniqueTerm(index: number, terms: string): UniqueTerm {
+  return `${index}:${terms}`;
+}
+
+/** The inverse of `uniqueTerm`. */
+export function partsOf(term: UniqueTerm): readonly [index: number, terms: string] {
+  const colon = term.indexOf(":");
+  return [Number(term.slice(0, colon)), term.slice(colon + 1)];
+}
+
+const VIOLATION = /^the unique index ([\w-]+) refuses /;
+const UNCHECKED = /^a write could not be checked in time against (?:the unique index ([\w-]+))?/;
+
+/** The refusal for a term that another key has. It omits the term, since it may be logged. */
+export function uniqueViolation({ index, keyspace, key }: Gain): Refusal {
+  const message =
+    `the unique index ${index} refuses a write to ${describeOwner(keyspace, key)}, because another ` +
+    "key has the same values in the index's fields. Use other values, or change that key first";
+  return new Refusal("COMMAND_FAILED", message);
+}
+
+/** The refusal for a check that did not finish. Without a gain, the leader lacked the definitions. */
+export function uniqueUnchecked(gain: Gain | undefined): Refusal {
+  const obstacle =
+    gain === undefined
+      ? "the keyspace's latest indexes, which the shard's leader has yet to learn of"
+      : `the unique index ${gain.index}, which needs an answer from every shard of the keyspace`;
+  const message = `a write could not be checked in time against ${obstacle}. Check \`npx raft-kv status\` and try again`;
+  return new Refusal("COMMAND_FAILED", message);
+}
+
+/** The error code and the index of the two refusals above, or `null` for any other. */
+export function uniqueFailureOf({ code, message }: Refusal): {
+  readonly code: "UNIQUE_VIOLATION" | "SHARD_BUSY";
+  readonly index: string | undefined;
+} | null {
+  if (code !== "COMMAND_FAILED") return null;
+  const violated = VIOLATION.exec(message)?.[1];
+  if (violated !== undefined) return { code: "UNIQUE_VIOLATION", index: violated };
+  const unchecked = UNCHECKED.exec(message);
+  return unchecked && { code: "SHARD_BUSY", index: unchecked[1] };
+}
