@@ -135,6 +135,19 @@ it("a format 10 directory replays its puts", async () => {
   expect(stored).toEqual([{ at: new Date(0) }, "first", undefined, undefined]);
 });
 
+it("a format 10 directory keeps its declared indexes", async () => {
+  const { kv } = await open(storedDirectory(10));
+  const indexed = await kv.openKeyspace("indexed", values);
+  const keysIn = async (name: string) =>
+    (await indexed.index(name).list()).entries.map(({ key }) => key);
+  expect(await keysIn("at")).toEqual([4, 2, 1, 0]);
+  expect(await keysIn("rank")).toEqual([3, 2, 1, 0, 4]);
+  expect(await kv.listIndexes("indexed")).toMatchObject([
+    { name: "at", invalidKeys: [3] },
+    { name: "rank", invalidKeys: [] },
+  ]);
+});
+
 it("a format 8 directory keeps its packed jobs", async () => {
   const { kv } = await open(storedDirectory(8));
   const { jobs } = await (await openQueue("jobs", { kv })).list("waiting");

@@ -10,7 +10,7 @@
  * - `format-7.json.gz` adds an ordered index, intents and commit records, in snapshots and in the log.
  * - `format-8.json.gz` adds feature level 2, and a queue with packed jobs.
  * - `format-9.json.gz` adds feature level 3, and a queue with limits, timeouts and a failure.
- * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, puts, and policies with a kind.
+ * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, puts, declared indexes, and policies with a kind.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -63,8 +63,28 @@ async function fill(dataDir) {
   await queue.add({ at: new Date(0) }, { id: "third" });
   const open = (/** @type {string} */ name) => openQueue(name, { kv: node.kv });
   await leaveReturnedJob(node, await open("returned"), await open("unused"));
+  await leaveIndexes(node, files);
   await leaveTransactions(node, files);
   await leavePuts(node, await openStore({ kv: node.kv }));
+}
+
+/**
+ * Leaves one declared index in a snapshot, and in the log the removal of one and the build of another.
+ * @param {import("raft-kv").RaftKVNode} node
+ * @param {() => string[]} snapshots
+ */
+async function leaveIndexes({ kv }, snapshots) {
+  const indexed = await kv.openKeyspace("indexed", values, null, { maxShards: 1 });
+  for (const [key, at] of [null, new Date(0), "text", {}, 5].entries())
+    await indexed.command(key, { set: { at, nested: { rank: -key } } });
+  await kv.createIndex("indexed", "at", ["at"]);
+  await kv.createIndex("indexed", "dropped", ["at"]);
+  const before = new Set(snapshots());
+  for (let at = 0; snapshots().every((name) => before.has(name)); at++)
+    await indexed.command("filler", { set: LARGE + at });
+  await kv.dropIndex("indexed", "dropped");
+  await kv.createIndex("indexed", "rank", ["nested.rank"]);
+  await indexed.command(4, { set: { at: "first", nested: { rank: 1 } } });
 }
 
 /**
