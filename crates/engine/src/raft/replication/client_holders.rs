@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::network::invalidations::{Invalidation, Poll};
 use crate::network::lease_messages::MessageNumber;
-use crate::raft::replication::lease_policy::{Lateness, StallBudget};
+use crate::raft::replication::lease_policy::{Lateness, Punctuality, StallBudget};
 use crate::shards::LeaseObstacle;
 use crate::statistics::Counters;
 use crate::world::{InjectedBugs, ReadLeaseGuard};
@@ -33,34 +33,50 @@ struct Holder {
     acknowledged: u64,
     /// It is asked to release its lease, and gets no renewal.
     is_revoked: bool,
+    history: History,
+}
+
+/// What is remembered of a client from one tenure to the next.
+#[derive(Default)]
+struct History {
     lateness: Lateness,
+    punctuality: Punctuality,
 }
 
 /// Charges the waits of commits to their holders and to all clients together.
 struct Delays {
     budget: StallBudget,
-    former: BTreeMap<u64, Lateness>,
+    former: BTreeMap<u64, History>,
     counters: Arc<Counters>,
 }
 
 impl Delays {
-    fn unblock(&mut self, lateness: &mut Lateness, index: u64, now: Duration) {
-        if let Some(since) = lateness.late_since(index, now) {
-            self.budget.charge(since, now);
+    /// A client cannot prove itself while the budget is spent, or it could go on exceeding it.
+    fn acknowledged(&mut self, history: &mut History, index: u64, now: Duration) {
+        if !history.lateness.is_late(now) && !self.budget.is_spent(now) {
+            history.punctuality = Punctuality::OnTime;
         }
-        if lateness.unblocks(index, now) {
+        self.unblock(history, index, now);
+    }
+
+    fn unblock(&mut self, history: &mut History, index: u64, now: Duration) {
+        if let Some(since) = history.lateness.late_since(index, now) {
+            self.budget.charge(since, now);
+            history.punctuality = history.punctuality.after_delay();
+        }
+        if history.lateness.unblocks(index, now) {
             (self.counters.read_lease_backoffs).fetch_add(1, Ordering::Relaxed);
         }
     }
 
     fn retire(&mut self, node: u64, holder: &mut Holder, now: Duration) {
-        self.unblock(&mut holder.lateness, u64::MAX, now.min(holder.until));
-        if holder.lateness.was_ever_late() {
+        let mut history = std::mem::take(&mut holder.history);
+        self.unblock(&mut history, u64::MAX, now.min(holder.until));
+        if history.lateness.was_ever_late() || history.punctuality == Punctuality::OnTime {
             if self.former.len() >= FORMER_HOLDERS_MAX {
                 self.former.pop_first();
             }
-            self.former
-                .insert(node, std::mem::take(&mut holder.lateness));
+            self.former.insert(node, history);
         }
     }
 }
@@ -151,7 +167,7 @@ impl ClientHolders {
         let holders = self.holders.values_mut();
         let blocking = holders.filter(|it| next_pending(&self.pending, it.acknowledged) <= index);
         let left = blocking.map(|holder| {
-            holder.lateness.blocks(index, since);
+            holder.history.lateness.blocks(index, since);
             holder.until - now
         });
         left.min()
@@ -165,7 +181,7 @@ impl ClientHolders {
         let Some(holder) = holder else { return false };
         holder.acknowledged = index;
         let passable = next_pending(&self.pending, index) - 1;
-        (self.delays).unblock(&mut holder.lateness, passable, now.min(holder.until));
+        (self.delays).acknowledged(&mut holder.history, passable, now.min(holder.until));
         true
     }
 
@@ -198,9 +214,11 @@ impl ClientHolders {
     pub(super) fn admit(&mut self, node: u64, now: Duration) -> Result<bool, LeaseObstacle> {
         self.prune(now);
         let holder = self.holders.get(&node);
-        let lateness = (holder.map(|it| &it.lateness)).or(self.delays.former.get(&node));
-        let is_excluded =
-            self.delays.budget.is_spent(now) || lateness.is_some_and(|it| it.is_excluded(now));
+        let history = (holder.map(|it| &it.history)).or(self.delays.former.get(&node));
+        let punctuality = history.map(|it| it.punctuality).unwrap_or_default();
+        let lateness = history.map(|it| &it.lateness);
+        let is_excluded = !self.delays.budget.admits(punctuality, now)
+            || lateness.is_some_and(|it| it.is_excluded(now));
         let is_late = lateness.is_some_and(|it| it.is_late(now));
         let minds_delays = self.injected_bugs.has(ReadLeaseGuard::LateRefusal);
         match holder {
@@ -226,7 +244,7 @@ impl ClientHolders {
             granted: number,
             acknowledged: self.appended,
             is_revoked: false,
-            lateness: self.delays.former.remove(&node).unwrap_or_default(),
+            history: self.delays.former.remove(&node).unwrap_or_default(),
         });
         holder.until = holder.until.max(until);
         holder.granted = holder.granted.max(number);
@@ -272,6 +290,62 @@ mod tests {
         assert_eq!(holders.admit(0, now), Ok(true));
         holders.release(0, (1, 2), now);
         assert_eq!(holders.admit(100, now), Ok(false));
+    }
+
+    /// Grants `node` a lease if it is admitted, and lets it acknowledge a write after `delay`.
+    fn write_with(holders: &mut ClientHolders, node: u64, now: Duration, delay: Duration) -> bool {
+        if holders.admit(node, now).is_err() {
+            return false;
+        }
+        let tenure = holders.grant((node, (1, 1)), now + LEASE, || 1);
+        holders.appended += 1;
+        let (index, hashes) = (holders.appended, None);
+        holders.push(Invalidation { index, hashes });
+        holders.blocking(index, now, now);
+        let poll = Poll {
+            group: 1,
+            tenure,
+            acknowledged: index,
+        };
+        holders.acknowledge(node, poll, now + delay);
+        holders.release(node, (1, 2), now + delay);
+        true
+    }
+
+    const FAR: Duration = Duration::from_millis(100);
+
+    #[test]
+    fn a_client_that_is_on_time_keeps_its_lease_among_ever_new_late_ones() {
+        let (mut holders, mut refused) = (holders(), 0);
+        for round in 1..=200 {
+            let (now, far) = (LEASE * round, u64::from(round));
+            assert!(write_with(&mut holders, 0, now, Duration::ZERO), "{round}");
+            refused += u32::from(!write_with(&mut holders, far, now, FAR));
+        }
+        assert!(refused > 150, "{refused}");
+    }
+
+    #[test]
+    fn clients_that_stay_late_leave_room_for_new_ones() {
+        let mut holders = holders();
+        for round in 1..=2_000 {
+            let now = FAR * round;
+            write_with(&mut holders, u64::from(round % 6), now, FAR);
+            let admitted = holders.admit(100, now + FAR);
+            assert!(round < 200 || admitted.is_ok(), "{round}");
+        }
+    }
+
+    #[test]
+    fn clients_that_are_late_every_other_time_stall_writes_for_a_small_share_of_the_time() {
+        let (mut holders, mut stalled) = (holders(), Duration::ZERO);
+        let rounds = 20_000;
+        for round in 1..=rounds {
+            let (node, now) = (u64::from(round % 50), FAR * round);
+            write_with(&mut holders, node, now, Duration::ZERO);
+            stalled += FAR * u32::from(write_with(&mut holders, node, now, FAR));
+        }
+        assert!(stalled < FAR * rounds / 19, "{stalled:?}");
     }
 
     #[test]

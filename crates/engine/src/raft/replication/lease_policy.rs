@@ -18,7 +18,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(256);
 /// The backoff starts over after this many times its length without an exclusion.
 const BACKOFF_MEMORY_FACTOR: u32 = 8;
 
-/// The time for which all clients of a shard together may be late before none gets a lease.
+/// The time for which all clients of a shard together may be late before only those that have been
+/// on time get a lease.
 const CLIENT_LATENESS_MAX: Duration = Duration::from_secs(1);
 
 /// A follower's reads per key change of the shard that earn a lease. Half as many keep it.
@@ -108,6 +109,27 @@ impl Lateness {
     }
 }
 
+/// A client's latest acknowledgements, which decide when the [`StallBudget`] refuses it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Punctuality {
+    /// It keeps its lease whatever the others do.
+    OnTime,
+    /// It is new, or was late once.
+    #[default]
+    Unproven,
+    /// It may use only half of the budget, which leaves room for new clients to prove themselves.
+    Late,
+}
+
+impl Punctuality {
+    pub(super) fn after_delay(self) -> Self {
+        match self {
+            Self::OnTime => Self::Unproven,
+            Self::Unproven | Self::Late => Self::Late,
+        }
+    }
+}
+
 /// Limits the delays that all clients of a shard cause together. [`Lateness`] cannot, because each
 /// new connection has a new id.
 #[derive(Debug, Default)]
@@ -130,6 +152,14 @@ impl StallBudget {
 
     pub(super) fn is_spent(&self, now: Duration) -> bool {
         self.total_at(now) >= CLIENT_LATENESS_MAX
+    }
+
+    pub(super) fn admits(&self, client: Punctuality, now: Duration) -> bool {
+        match client {
+            Punctuality::OnTime => true,
+            Punctuality::Unproven => !self.is_spent(now),
+            Punctuality::Late => self.total_at(now) < CLIENT_LATENESS_MAX / 2,
+        }
     }
 }
 
