@@ -122,6 +122,10 @@ describe.each(["member", "client"] as const)("2 GB of input on a %s", (origin) =
       ({ store }, all) => store.set("key", [() => undefined, all]),
       "DATA_CLONE",
     ],
+    commandOnAllKeys: [
+      ({ keyspace }, all) => keyspace.commandOnAllKeys(all as never),
+      "INVALID_ARGUMENT",
+    ],
     "cache.set": [({ cache }, all) => cache.set("key", all), "INVALID_ARGUMENT"],
     publish: [({ channels }, all) => channels.publish("news", all), "INVALID_OPTION"],
     "presence.join": [
@@ -140,6 +144,15 @@ describe.each(["member", "client"] as const)("2 GB of input on a %s", (origin) =
       "TRANSACTION_TOO_LARGE",
     ],
     "atomic with enqueue": [enqueueAll, "TRANSACTION_TOO_LARGE"],
+    "transaction that ignores its errors": [
+      ({ store }, all) =>
+        store.transaction((tx) => Promise.allSettled(all.map((it) => tx.set("key", it)))),
+      "TRANSACTION_TOO_LARGE",
+    ],
+    "transaction with defer": [
+      ({ store }, all) => store.transaction((tx) => all.map((it) => tx.defer.set("key", it))),
+      "TRANSACTION_TOO_LARGE",
+    ],
   };
 
   test.each(Object.entries(calls))("%s", async (_name, [call, code]) => {

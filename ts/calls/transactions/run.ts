@@ -4,7 +4,7 @@ import type { Key } from "../../base/codec/key.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
+import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import type { Refusal, Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
@@ -226,6 +226,10 @@ export class CallbackRun {
   private readonly unsettled = new Set<Promise<unknown>>();
   private readonly deferred: (TransactionCall | Promise<TransactionCall>)[] = [];
   private hasReturned = false;
+  /** The size of the arguments of deferred commands, and of calls that have not been answered. */
+  private capturedBytes = 0;
+  /** Fails the run even if the callback ignores it, so that no part of a large write commits. */
+  private tooLarge: unknown;
 
   constructor(
     ports: TransactionPorts,
@@ -244,6 +248,19 @@ export class CallbackRun {
   /** Whether it has seen the uncommitted changes of other transactions. */
   get isDependent(): boolean {
     return this.plan.keys.some(({ inherited }) => inherited !== undefined);
+  }
+
+  /** Lets `copy` take as many bytes as the transaction has left. @throws `TRANSACTION_TOO_LARGE` */
+  capture<Call extends Pick<TransactionCall, "operation">>(copy: (bytesMax: number) => Call): Call {
+    if (this.tooLarge !== undefined) throw this.tooLarge;
+    try {
+      const call = copy(TRANSACTION_BYTES_MAX - this.capturedBytes);
+      this.capturedBytes += call.operation[1].length;
+      return call;
+    } catch (error) {
+      if (hasCode(error, "TRANSACTION_TOO_LARGE")) this.tooLarge = error;
+      throw error;
+    }
   }
 
   /** Runs a call on the transaction's view of its key. */
@@ -274,6 +291,7 @@ export class CallbackRun {
     this.hasReturned = true;
     const outcomes = await Promise.allSettled(this.unsettled);
     for (const outcome of outcomes) if (outcome.status === "rejected") throw outcome.reason;
+    if (this.tooLarge !== undefined) throw this.tooLarge;
   }
 
   /** Adds the deferred commands to the plan, once the callback has returned. */
@@ -305,10 +323,14 @@ export class CallbackRun {
   private start({ keyspace, key, operation }: TransactionCall): Promise<unknown> {
     const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
     const run = async () => {
-      if (planned.read === undefined && this.queued !== undefined)
-        await this.queued.inherit(planned);
-      this.plan.checkSize(operation[1].length);
-      return resultOf(await this.dryRun(planned, [operation]));
+      try {
+        if (planned.read === undefined && this.queued !== undefined)
+          await this.queued.inherit(planned);
+        this.plan.checkSize(operation[1].length);
+        return resultOf(await this.dryRun(planned, [operation]));
+      } finally {
+        this.capturedBytes -= operation[1].length;
+      }
     };
     return this.forCallback(this.inOrder(planned, run));
   }

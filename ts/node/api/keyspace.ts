@@ -1,6 +1,7 @@
 /** The typed handle to a keyspace. */
 
 import type { ShardInformation } from "../../admin/types.ts";
+import { copyArgument } from "../../base/codec/argument.ts";
 import { copyKey, type Key } from "../../base/codec/key.ts";
 import { copyValue } from "../../base/codec/value.ts";
 import { copyOptions } from "../../base/copy-options.ts";
@@ -302,7 +303,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   }
 
   private sendLater(key: K, arg: Command, call: CallSettings): Promise<Ret> {
-    const [ownKey, argument] = [copyKey(key) as K, copyValue(arg) as Command];
+    const [ownKey, argument] = [copyKey(key) as K, copyArgument(arg) as Command];
     return this.callLater("refuseCommand", call, (rest) => this.send(ownKey, argument, rest, true));
   }
 
@@ -644,7 +645,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   }
 
   private async sendToAll(arg: Command, options: BulkCommandOptions | undefined): Promise<number> {
-    const argument = copyValue(arg);
+    const argument = copyArgument(arg);
     const plan = checkBulkOptions(options);
     const { call } = plan;
     await this.afterEarlierCalls(call);

@@ -2,8 +2,8 @@
 
 import { markSchedules } from "../../admin/schedules.ts";
 import type { ShardInformation } from "../../admin/types.ts";
+import { copyArgument } from "../../base/codec/argument.ts";
 import type { Key, KeyRefusal } from "../../base/codec/key.ts";
-import { copyValue } from "../../base/codec/value.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
@@ -577,7 +577,7 @@ export class RaftKVFunctions {
   }
 
   private async sendToShard(shard: string, arg: unknown, options?: CallOptions): Promise<number> {
-    const argument = copyValue(arg);
+    const argument = copyArgument(arg);
     const call = resolveCallOptions(options);
     const service = await this.endpoint.access();
     if (this.endpoint.isClient) await this.endpoint.remote().catchUp(call);

@@ -250,7 +250,7 @@ export class Transaction {
     key: CallTypes<Space>["key"],
     arg: CallTypes<Space>["command"],
   ): void {
-    const call = captureCall(this.host, keyspace, key, true, arg, TRANSACTION_BYTES_MAX);
+    const call = this.run.capture((left) => captureCall(this.host, keyspace, key, true, arg, left));
     const settings = { timeout: DEFAULT_CALL_MS };
     this.run.defer(isLate(call) ? call.handle.afterShardLookup(settings, call.plan) : call);
   }
@@ -274,7 +274,9 @@ export class Transaction {
 
   private call(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): Promise<never> {
     try {
-      const call = captureCall(this.host, keyspace, key, isCommand, arg, TRANSACTION_BYTES_MAX);
+      const call = this.run.capture((left) =>
+        captureCall(this.host, keyspace, key, isCommand, arg, left),
+      );
       if (!isLate(call)) return this.run.call(call) as Promise<never>;
       return this.run.callLater((start) =>
         call.handle.afterShardLookup({ timeout: DEFAULT_CALL_MS }, () => start(call.plan())),
