@@ -255,8 +255,8 @@ it("rejects invalid arguments without changing anything", async () => {
     ],
     INVALID_KEY: [
       () => loosely("set", {}, 1),
-      () => loosely("set", "é".repeat(512), 1),
-      () => store.transaction((tx) => tx.set("é".repeat(512), 1)),
+      () => loosely("set", "é".repeat(1_025), 1),
+      () => store.transaction((tx) => tx.set("é".repeat(1_025), 1)),
     ],
     DATA_CLONE: [() => loosely("set", "a", () => 1)],
     ABORTED: [() => started().commit({ signal: AbortSignal.abort() })],

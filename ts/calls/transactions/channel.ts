@@ -168,7 +168,7 @@ class Link {
     this.unsentBytes = 0;
     this.openCalls++;
     this.openBytes += unsentBytes;
-    // The peer may be busy with the earlier requests, and they may still be on their way.
+    // The peer may be busy with the earlier requests, and they may still be in flight.
     const timeout = timeoutForPayload(CALL_MS, Math.min(this.outstandingBytes, OPEN_BYTES_MAX));
     this.calls
       .call(

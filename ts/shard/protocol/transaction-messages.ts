@@ -187,7 +187,7 @@ export type TransactionReply =
   | { readonly type: "badStamp"; readonly current: number }
   /** This copy had no effect, because it reached neither the leader nor the owner. */
   | { readonly type: "elsewhere"; readonly leader: number }
-  /** This copy had no effect, because there was no room for it on its way to the leader. */
+  /** This copy had no effect, because a queue between the caller and the leader was full. */
   | { readonly type: "busy" }
   /** The request may have taken effect. */
   | { readonly type: "unknown" };
