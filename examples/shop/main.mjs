@@ -2,9 +2,9 @@
 // and a live counter follows the sales. All of it runs on one store.
 import { openStore } from "raft-kv";
 import { openQueue } from "raft-kv/parts";
-import { ordersOf, placeOrder, sales, signUp, transfer } from "./shop.mjs";
+import { indexes, ordersOf, placeOrder, sales, signUp, transfer } from "./shop.mjs";
 
-const store = await openStore({ dataDir: ":memory:" });
+const store = await openStore({ dataDir: ":memory:", indexes });
 /** @type {import("./shop.mjs").Receipts} */
 const receipts = await openQueue("receipts", { kv: store.kv });
 await store.set(["articles", "lamp"], { price: 10, stock: 5 });

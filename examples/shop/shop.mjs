@@ -6,7 +6,6 @@
 //   ["articles", article]             { price, stock }
 //   ["orders", id]                    Order
 //   ["order-counts", user]            number
-//   ["orders-by-user", user, number]  id: a secondary index
 //   ["sold", article]                 number
 //   ["receipts", id]                  text, written by the worker
 
@@ -16,6 +15,9 @@
  * @typedef {{ price: number, stock: number }} Article
  * @typedef {{ user: string, number: number, article: string, price: number }} Order
  */
+
+/** Pass these to `openStore`. An index holds only the values that have all its fields. */
+export const indexes = { orders: ["user", "number"] };
 
 const WELCOME_CREDIT = 100;
 
@@ -68,7 +70,6 @@ export function placeOrder(store, receipts, id, user, article) {
     await tx.set(["balances", user], balance - item.price);
     const number = await tx.increment(["order-counts", user]);
     await tx.set(["orders", id], { user, number, article, price: item.price });
-    await tx.set(["orders-by-user", user, number], id);
     await tx.enqueue(receipts, { order: id, user });
     tx.defer.increment(["sold", article]);
     return "placed";
@@ -90,8 +91,8 @@ export async function* sales(store) {
  * @param {Store} store @param {string} user @param {{ limit: number, cursor?: string | undefined }} page
  */
 export async function ordersOf(store, user, page) {
-  const prefix = ["orders-by-user", user];
-  const { entries, cursor } = await store.list({ prefix, reverse: true, ...page });
-  const orders = await store.getMany(entries.map(({ value }) => ["orders", String(value)]));
-  return { orders: /** @type {Order[]} */ (orders), cursor };
+  const { entries, cursor } = await store
+    .index("orders")
+    .list({ prefix: [user], reverse: true, ...page });
+  return { orders: entries.map(({ value }) => /** @type {Order} */ (value)), cursor };
 }

@@ -1,6 +1,6 @@
 /**
  * `npm run release:rehearse [-- DIR]`: publishes to a temporary registry on loopback, installs
- * raft-kv from it without Rust, and runs the README's example. It uses the tarballs in DIR, or else
+ * raft-kv from it without Rust, and runs the README's examples. It uses the tarballs in DIR, or else
  * builds and packs this checkout. Part of `npm run test:long`.
  */
 import assert from "node:assert/strict";
@@ -124,16 +124,17 @@ async function checkPlatforms(rehearsal) {
 async function checkReadme(rehearsal) {
   const cwd = await install(rehearsal);
   const readme = readFileSync(join(cwd, "node_modules/raft-kv/README.md"), "utf8");
-  const [, example = ""] = /```ts\r?\n(.*?)```/s.exec(readme) ?? [];
-  const expected = example.match(/(?<=^console\.log\(.*\); \/\/ ).*/gm);
-  const { code } = transformSync(example, { loader: "ts", target: "node20" });
-  // The example leaves its node running.
-  const exit = 'process.stdout.write("", () => process.exit());';
-  writeFileSync(join(cwd, "first.mjs"), code + exit);
-  const env = isolatedEnvironment(rehearsal);
-  const output = await run(process.execPath, ["first.mjs"], { cwd, env, quiet: true });
-  process.stdout.write(output);
-  assert.deepEqual(output.trim().split("\n"), expected);
+  for (const [, example = ""] of readme.matchAll(/```ts\r?\n(.*?)```/gs)) {
+    const expected = example.match(/(?<=^console\.log\(.*\); \/\/ ).*/gm);
+    const { code } = transformSync(example, { loader: "ts", target: "node20" });
+    // The example leaves its node running.
+    const exit = 'process.stdout.write("", () => process.exit());';
+    writeFileSync(join(cwd, "first.mjs"), code + exit);
+    const env = isolatedEnvironment(rehearsal);
+    const output = await run(process.execPath, ["first.mjs"], { cwd, env, quiet: true });
+    process.stdout.write(output);
+    assert.deepEqual(output.trim().split("\n"), expected);
+  }
 }
 
 await script(async () => {
@@ -152,7 +153,7 @@ await script(async () => {
     await step("a rerun completes a partial release", () => checkRerun(rehearsal));
     await step("a rerun from another commit is rejected", () => checkRebuild(rehearsal));
     await step("each platform installs its binary and licence", () => checkPlatforms(rehearsal));
-    await step("the README example runs without Rust", () => checkReadme(rehearsal));
+    await step("the README examples run without Rust", () => checkReadme(rehearsal));
   } finally {
     registry?.close();
     rmSync(scratch, { recursive: true });

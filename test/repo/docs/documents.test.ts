@@ -31,11 +31,18 @@ function textOf(page: string): string {
   return readFileSync(join(ROOT, "docs", page), "utf8");
 }
 
-function programOf(page: string): string {
-  return [...textOf(page).matchAll(/^```ts\n(.*?)^```$/gms)].map(([, block]) => block).join("\n");
+function blocksOf(page: string): string[] {
+  return [...textOf(page).matchAll(/^```ts\n(.*?)^```$/gms)].map(([, block = ""]) => block);
 }
 
-const programs = pages.map((page) => [page, programOf(page)] as const).filter(([, text]) => text);
+/** Each block of the README is a program of its own, which leaves its node running. */
+const inReadme = blocksOf("../README.md").map(
+  (block, at) => [`README-${at + 1}`, `${block}await RaftFleet.close();`] as const,
+);
+const programs = [
+  ...pages.map((page) => [page, blocksOf(page).join("\n")] as const).filter(([, text]) => text),
+  ...inReadme,
+];
 
 /** A directory in which programs find the package by its name. */
 function project(): string {
