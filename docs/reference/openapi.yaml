@@ -2,7 +2,7 @@ openapi: 3.1.0
 info:
   title: raft-kv data API
   version: "1"
-  description: Reads and writes keys and manages queues through the admin server of any node.
+  description: Reads and writes keys, reads indexes and manages queues through the admin server of any node.
   license: { name: MIT, identifier: MIT }
 servers:
   - url: "{scheme}://{address}"
@@ -158,6 +158,114 @@ paths:
                 event: change
                 data: {"key":["visits","home"],"before":{"$undefined":true},"after":1,"isPresent":true}
 
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/index/list:
+    post:
+      operationId: listIndex
+      summary: Read one page of a declared index
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [keyspace, index]
+              additionalProperties: false
+              properties:
+                keyspace: { type: string }
+                index: { type: string }
+                prefix: { $ref: "#/components/schemas/Terms" }
+                start: { $ref: "#/components/schemas/Terms" }
+                end: { $ref: "#/components/schemas/Terms" }
+                reverse: { type: boolean, default: false }
+                limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
+                cursor: { type: string }
+                query: { $ref: "#/components/schemas/Value" }
+            example: { keyspace: store, index: owner, prefix: [acme, ada], query: get }
+      responses:
+        "200":
+          description: The entries. Each has a value if the request has a query.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [entries, cursor]
+                properties:
+                  entries:
+                    type: array
+                    items:
+                      type: object
+                      required: [key]
+                      properties:
+                        key: { $ref: "#/components/schemas/Key" }
+                        value: { $ref: "#/components/schemas/Value" }
+                  cursor: { type: [string, "null"] }
+              example: { entries: [], cursor: null }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/index/count:
+    post:
+      operationId: countIndex
+      summary: Count the entries of a declared index
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [keyspace, index]
+              additionalProperties: false
+              properties:
+                keyspace: { type: string }
+                index: { type: string }
+                prefix: { $ref: "#/components/schemas/Terms" }
+                start: { $ref: "#/components/schemas/Terms" }
+                end: { $ref: "#/components/schemas/Terms" }
+            example: { keyspace: store, index: owner, prefix: [acme] }
+      responses:
+        "200":
+          description: The number of keys.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [count]
+                properties: { count: { type: integer } }
+              example: { count: 0 }
+        default: { $ref: "#/components/responses/Failure" }
+  /v1/index/status:
+    post:
+      operationId: indexStatus
+      summary: Describe a declared index
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [keyspace, index]
+              additionalProperties: false
+              properties:
+                keyspace: { type: string }
+                index: { type: string }
+            example: { keyspace: store, index: owner }
+      responses:
+        "200":
+          description: Its definition, the progress of its build, and the keys that it omits.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [keyspace, name, fields, unique, progress, isReady, invalid, invalidKeys]
+                properties:
+                  keyspace: { type: string }
+                  name: { type: string }
+                  fields: { type: array, items: { type: string } }
+                  unique: { type: boolean }
+                  progress: { type: number, minimum: 0, maximum: 1 }
+                  isReady: { type: boolean }
+                  invalid: { type: integer }
+                  invalidKeys: { type: array, items: { $ref: "#/components/schemas/Key" } }
+              example: { keyspace: store, name: owner, fields: [tenant, owner], unique: false, progress: 1, isReady: true, invalid: 0, invalidKeys: [] }
         default: { $ref: "#/components/responses/Failure" }
   /v1/queue/jobs:
     post:
@@ -427,6 +535,10 @@ components:
       description: A string, number, boolean, `$bigint` or `$bytes`, or an array of keys.
       type: [string, number, boolean, object, array]
       items: {}
+    Terms:
+      description: Terms for the first fields of an index. `start` is inclusive and `end` exclusive, and both begin with the `prefix`.
+      type: array
+      items: { $ref: "#/components/schemas/Value" }
     Cursor: { type: integer, minimum: 0, default: 0, description: The previous page's `next`. }
     Limit:
       {

@@ -19,7 +19,9 @@ export interface BrowsedKey extends ValuePreview {
 /** One page of the key browser. */
 export interface BrowsedPage {
   readonly entries: readonly BrowsedKey[];
-  readonly order: "hash" | "key";
+  readonly order: "hash" | "key" | "index";
+  /** For an index, the keys that it omits because a field cannot be a term. */
+  readonly omitted?: number;
   /** The keys that were examined. In hash order, a page may end before any of them has matched. */
   readonly scanned: number;
   /** Selects the next page, or is `null` on the last one. */

@@ -6,6 +6,7 @@ import { RaftKVError } from "../base/errors.ts";
 import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
 import type { KeyspaceEntry } from "../cluster/directory/state.ts";
 import type { BrowsedKey, BrowsedPage } from "./browse-types.ts";
+import { describeProgress } from "./indexes/types.ts";
 import { invalidInput, parseJson } from "./input.ts";
 import { fromJson, toJson } from "./json.ts";
 import { withKeyspace } from "./lookup.ts";
@@ -33,6 +34,8 @@ interface Selection extends Omit<BrowsedPage, "entries"> {
 /** Selects a page. `prefix` is the text that the operator typed. */
 export interface BrowseOptions {
   readonly prefix?: string | undefined;
+  /** Lists this declared index, and `prefix` gives its first terms. */
+  readonly index?: string | undefined;
   readonly cursor?: string | undefined;
 }
 
@@ -40,11 +43,13 @@ export interface BrowseOptions {
 export async function browse(
   ports: AdminPorts,
   name: string,
-  { prefix = "", cursor }: BrowseOptions,
+  { prefix = "", index, cursor }: BrowseOptions,
 ): Promise<BrowsedPage> {
   const keyspace = await withKeyspace(ports, name, (found) => found);
   const select = keyspace.settings.ordered ? list : scan;
-  const { keys, ...page } = await select(ports, keyspace, parsePrefix(prefix), cursor);
+  const { keys, ...page } = await (index === undefined
+    ? select(ports, keyspace, parsePrefix(prefix), cursor)
+    : listIndex(ports, name, index, { prefix: parseTerms(prefix), cursor }));
   const entries: BrowsedKey[] = [];
   for (let at = 0; at < keys.length; at += VALUES_AT_ONCE_MAX) {
     const batch = keys.slice(at, at + VALUES_AT_ONCE_MAX);
@@ -79,6 +84,42 @@ async function list(
   const page = await ports.orderedKeys(name, { prefix, cursor, limit: BROWSE_PAGE_KEYS });
   const keys = page.keys as readonly Key[];
   return { keys, order: "key", scanned: keys.length, cursor: page.cursor };
+}
+
+/** Reads the keys from a declared index. */
+async function listIndex(
+  { indexes }: AdminPorts,
+  keyspace: string,
+  index: string,
+  options: { readonly prefix: unknown; readonly cursor: string | undefined },
+): Promise<Selection> {
+  const status = await indexes.status(keyspace, index);
+  if (status.progress < 1) {
+    const message = `the index ${index} is not ready (${describeProgress(status)}): search again later`;
+    throw new RaftKVError("SHARD_BUSY", message, { keyspace, index, outcome: "not applied" });
+  }
+  const page = await indexes.list(keyspace, index, { ...options, limit: BROWSE_PAGE_KEYS });
+  const keys = page.entries.map(({ key }) => key as Key);
+  return {
+    keys,
+    order: "index",
+    scanned: keys.length,
+    omitted: status.invalid,
+    cursor: page.cursor,
+  };
+}
+
+/** An array gives the terms of the first fields. Anything else is one term, as in the CLI. */
+function parseTerms(input: string): unknown {
+  const text = input.trim();
+  if (text === "") return undefined;
+  const isNumber = /\d$/.test(text) && String(Number(text)) === text;
+  const isJson = isNumber || /^(?:["[“]|\{\s*"\$|(?:true|false|null)$)/.test(text);
+  const forms =
+    'write plain text, a number, a string such as "42", or an array such as ["acme", 42]';
+  const explain = () => `the terms look like JSON but are invalid: ${forms}`;
+  const terms = isJson ? fromJson(parseJson(text, explain)) : text;
+  return Array.isArray(terms) ? terms : [terms];
 }
 
 /** Filters the keys in hash order. The cursor is the hash to continue from. */

@@ -3,6 +3,7 @@
 import { TOP_SHARDS_MAX } from "../base/limits.ts";
 import { isAutomatic, loadRatio, withoutKind } from "../base/policy.ts";
 import { VERSION } from "../base/version.ts";
+import { indexesOf } from "../cluster/directory/indexes.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
@@ -33,6 +34,7 @@ import type {
   DecisionView,
   GroupView,
   HotShard,
+  IndexView,
   KeyspaceView,
   NodeState,
   NodeView,
@@ -161,6 +163,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     hookCallsWaiting: hookCallsIn(found.reports),
     ...(transactions && { transactions }),
     indexing: ports.hasDirectory ? indexProgress(ports.directory(), found.reports) : {},
+    indexes: ports.hasDirectory ? declaredIndexViews(ports.directory(), found.reports) : [],
     calls: sumCalls(found.reports),
     clients: mergeClients(found.reports),
   };
@@ -198,6 +201,24 @@ function indexProgress(directory: DirectoryState, reports: ReportsByNode): Recor
     return missing > 0 ? [[name, 1 - missing / HASH_SPACE] as const] : [];
   });
   return Object.fromEntries(incomplete);
+}
+
+function declaredIndexViews(directory: DirectoryState, reports: ReportsByNode): IndexView[] {
+  const leaders = leadersOf(reports);
+  const indexedHashes = ({ group, start, end }: DirectoryShard, index: number) => {
+    const report = reports.get(leaders.get(group) ?? 0);
+    if (report === undefined) return Number.NaN;
+    const below = report.declaredBelow?.get(group)?.get(index) ?? 0;
+    return Math.max(0, Math.min(end, below) - start);
+  };
+  return [...directory.keyspaces.values()].flatMap((keyspace) =>
+    indexesOf(keyspace).indexes.map(({ name, fields, unique, number, stage }) => {
+      const hashes = keyspace.shards.reduce((sum, it) => sum + indexedHashes(it, number), 0);
+      const progress = Number.isNaN(hashes) ? null : hashes / HASH_SPACE;
+      const isReady = progress === 1 && stage === undefined;
+      return { keyspace: keyspace.name, name, fields, unique, progress, isReady };
+    }),
+  );
 }
 
 /** All nodes, sorted by zone and name. */

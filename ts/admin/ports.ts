@@ -21,6 +21,7 @@ import type { CutParticipant } from "./backup/cut-participant.ts";
 import type { BackupScans } from "./backup/scans.ts";
 import type { KeyspaceDescription } from "./backup-file/ports.ts";
 import type { ValuePreview } from "./browse-types.ts";
+import type { IndexPorts } from "./indexes/ports.ts";
 import type { QueueMonitor } from "./queues/monitor.ts";
 import type { NodeReports } from "./reports.ts";
 import type { ShardInformation } from "./types.ts";
@@ -62,6 +63,7 @@ export interface AdminPorts {
   readonly conflicts: ConflictChecks;
   readonly spool: Spool;
   readonly schedules: ScheduleReads;
+  readonly indexes: IndexPorts;
   /** This node's configuration warnings. */
   readonly warnings: readonly string[];
   storageFailure(): RaftKVError | undefined;

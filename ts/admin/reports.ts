@@ -65,6 +65,8 @@ export interface NodeReport {
   readonly transactions: TransactionsView;
   /** For the groups in `leads` that have an ordered index, the hash below which it is complete. */
   readonly indexedBelow: ReadonlyMap<number, number>;
+  /** The same for their declared indexes, by number. 0.4.0 omits this. */
+  readonly declaredBelow?: ReadonlyMap<number, ReadonlyMap<number, number>>;
   /** The stored bytes of the shards in `leads`. */
   readonly shardBytes: ReadonlyMap<number, number>;
   readonly host: string;
@@ -265,6 +267,7 @@ export class NodeReports {
     const leads: number[] = [];
     const damaged = new Map<number, "snapshot" | "state">();
     const indexedBelow = new Map<number, number>();
+    const declaredBelow = new Map<number, ReadonlyMap<number, number>>();
     const shardBytes = new Map<number, number>();
     const one = async (group: number) => {
       const what = engine.damaged(group);
@@ -273,9 +276,18 @@ export class NodeReports {
       if (!replica?.leading) return;
       if (!isPassive && !(await isEstablished(replica, electionTimeout))) return;
       leads.push(group);
-      const { indexedBelow: below = 0, bytes = 0 } = engine.shardInfo(group) ?? {};
+      const {
+        indexedBelow: below = 0,
+        bytes = 0,
+        declaredIndexes = [],
+      } = engine.shardInfo(group) ?? {};
       if (bytes > 0) shardBytes.set(group, bytes);
       if (below > 0) indexedBelow.set(group, below);
+      if (declaredIndexes.length > 0)
+        declaredBelow.set(
+          group,
+          new Map(declaredIndexes.map(([index = 0, hash = 0]) => [index, hash])),
+        );
     };
     await Promise.all([...storedGroups()].map(one));
     const transactions = this.transactions();
@@ -284,6 +296,7 @@ export class NodeReports {
       damaged,
       transactions,
       indexedBelow,
+      declaredBelow,
       shardBytes,
       busyShards: this.busyShards(),
       copyProgress: this.copyProgress(),

@@ -86,6 +86,8 @@ export interface StatusView {
   readonly hookCallsWaiting: Readonly<Record<string, number>>;
   /** The progress, from 0 to 1, of each keyspace whose ordered index is being built. */
   readonly indexing?: Readonly<Record<string, number>>;
+  /** The declared indexes of all keyspaces. 0.4.0 omits them. */
+  readonly indexes?: readonly IndexView[];
   /** Absent until a member has seen a transaction. */
   readonly transactions?: TransactionsView | undefined;
   /**
@@ -434,4 +436,16 @@ export interface RecoverOptions {
   readonly lostNodes: readonly string[];
   /** Must be `true`: data held only by the lost nodes is abandoned. */
   readonly acceptDataLoss: true;
+}
+
+/** A declared index. It contains no application data. */
+export interface IndexView {
+  readonly keyspace: string;
+  readonly name: string;
+  readonly fields: readonly string[];
+  readonly unique: boolean;
+  /** The share of the keys that is indexed, from 0 to 1; `null` while a shard has no leader. */
+  readonly progress: number | null;
+  /** Whether it is built and, if it is unique, has been found free of duplicates. */
+  readonly isReady: boolean;
 }

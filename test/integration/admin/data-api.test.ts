@@ -45,7 +45,7 @@ function dereference(part: object): object {
 
 async function serve(admin: AdminOptions = {}): Promise<RaftKVNode> {
   const node = await openNode({ admin: { port: 0, dataToken: DATA_TOKEN, ...admin } });
-  await openStore({ kv: node.kv });
+  await openStore({ kv: node.kv, indexes: { owner: ["tenant", "owner"] } });
   return node;
 }
 

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { openStore } from "../../../ts/index.ts";
 import { READ_TOKEN } from "../admin/support/requests.ts";
 import { openNode } from "../node/support/nodes.ts";
-import { overflowOf, textsOf, useChromium, waitForText } from "./support/chromium.ts";
+import { overflowOf, screenshot, textsOf, useChromium, waitForText } from "./support/chromium.ts";
 
 const DATA_TOKEN = "one-that-opens-the-data";
 const KEYS = "#/keyspaces/store/keys";
@@ -100,4 +100,57 @@ test("says how to enable the browser on a server without data", async () => {
   const { page } = await open((await node.fleet.dashboard({ port: 0 })).url + KEYS);
   await waitForText(page, "#keys-problem", /pass \{ data: true \}/);
   expect(await page.isVisible("#unlock")).toBe(false);
+});
+
+test("shows a keyspace's indexes, and searches one by its terms", async () => {
+  const node = await openNode();
+  const plain = await openStore({ kv: node.kv });
+  await plain.set("odd", { team: {}, age: 1 });
+  await plain.setMany(Array.from({ length: 70 }, (_, at) => [at, { team: "red", age: 70 - at }]));
+  const { url } = await node.fleet.dashboard({ port: 0, data: true });
+  const { page, errors } = await open(url + KEYS);
+  await waitForText(page, "#keys-status", /^Page 1/);
+  expect([await page.isVisible("#indexes-tab"), await page.isVisible("#key-order")]).toEqual([
+    false,
+    false,
+  ]);
+  await openStore({ kv: node.kv, indexes: { age: ["team", "age"], odd: ["<b>x</b>"] } });
+  await page.click("#indexes-tab");
+  await waitForText(
+    page,
+    "#indexes tbody",
+    /^age\s+team, age\s+no\s+ready\s+odd\s+<b>x<\/b>\s+no\s+ready$/,
+  );
+  await screenshot(page, "indexes");
+  await page.getByRole("link", { name: "age", exact: true }).click();
+  await waitForText(
+    page,
+    "#keys-status",
+    /^Page 1: 50 keys, in index order. The index omits 1 key/,
+  );
+  expect((await textsOf(page, "#keys tbody th")).slice(0, 2)).toEqual(["69", "68"]);
+  await screenshot(page, "index-keys");
+  const search = async (terms: string) => {
+    await page.fill("#prefix", terms);
+    await page.press("#prefix", "Enter");
+  };
+  await search('["red", 7]');
+  await waitForText(page, "#keys tbody", /^63\s+\{ team: "red", age: 7 \}\s+none\s+store_0$/);
+  await search("blue");
+  await waitForText(page, "#keys-status", /^No key has these terms/);
+  await search(" red ");
+  await waitForText(page, "#keys-status", /^Page 1: 50 keys/);
+  await page.click("#keys-next");
+  await page.reload();
+  await waitForText(page, "#keys-status", /^Page 2: 20 keys, in index order/);
+  expect(await page.inputValue("#key-order")).toBe("age");
+  await page.setViewportSize({ width: 390, height: 844 });
+  expect((await overflowOf(page))[0]).toBe(0);
+  await screenshot(page, "index-keys-phone");
+  await page.selectOption("#key-order", "");
+  await waitForText(page, "#keys-status", /^Page 1: 50 keys, in hash order/);
+  expect(errors).toEqual([]);
+  await node.kv.dropIndex("store", "age");
+  await page.goBack();
+  await waitForText(page, "#keys-problem", /has no index age/);
 });

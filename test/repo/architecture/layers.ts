@@ -92,7 +92,7 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
 
 /** The siblings that a component's subfolder may import. An unlisted one may import none. */
 export const SIBLINGS: Readonly<Record<string, readonly string[]>> = {
-  "admin/http": ["queues"],
+  "admin/http": ["queues", "indexes"],
   "cluster/health": ["reconfiguration"],
   "cluster/membership": ["groups"],
   "cluster/recovery": ["groups", "membership"],

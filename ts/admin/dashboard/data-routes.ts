@@ -23,9 +23,10 @@ export function dataRoutes(ports: () => QueuePorts): Route[] {
     answer: async ({ body }) => ({ json: (await read(body)) as Json }),
   });
   return [
-    route(DATA_PATHS.keys, ({ keyspace, prefix = "", cursor }) =>
+    route(DATA_PATHS.keys, ({ keyspace, prefix = "", index, cursor }) =>
       browse(ports(), requireText("keyspace", keyspace), {
         prefix: requireText("prefix", prefix),
+        index: index === undefined ? undefined : requireText("index", index),
         cursor: cursor === undefined ? undefined : requireText("cursor", cursor),
       }),
     ),

@@ -3,6 +3,7 @@ import type { ValuePreview } from "../browse-types.ts";
 import type { JobOutcomes, JobView, QueueView } from "../queues/types.ts";
 import type {
   ClientsView,
+  IndexView,
   NodeView,
   SchedulesView,
   SnapshotView,
@@ -221,6 +222,8 @@ export interface NodeState {
   /** The interval over which load is measured, in milliseconds. */
   readonly loadInterval: number;
   readonly queues: readonly QueueSummary[];
+  /** The declared indexes of the listed keyspaces. 0.4.0 omits them. */
+  readonly indexes?: readonly IndexView[];
   readonly clients: ClientsView;
   /** Omitted if there are none. */
   readonly schedules?: SchedulesView;

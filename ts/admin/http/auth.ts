@@ -51,7 +51,7 @@ function denialReason(
   if (matchesToken(given, dataToken)) {
     return access === "data"
       ? null
-      : "the data token allows only get, query, command, keys, watch and queue operations";
+      : "the data token allows only get, query, command, keys, watch, index reads and queue operations";
   }
   if (tls !== undefined && !hasCertificate(request)) {
     if (hasReadToken) return "this token is read-only; this request requires a client certificate";

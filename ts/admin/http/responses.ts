@@ -9,6 +9,9 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   NOT_FOUND: 404,
   NO_SUCH_KEYSPACE: 404,
   NO_SUCH_SHARD: 404,
+  NO_SUCH_INDEX: 404,
+  INDEX_CONFLICT: 409,
+  UNIQUE_VIOLATION: 409,
   SHARD_BUSY: 409,
   SPLIT_IMPOSSIBLE: 409,
   MERGE_IMPOSSIBLE: 409,
@@ -54,8 +57,8 @@ export function writeError(response: ServerResponse, error: unknown): void {
     error instanceof RaftKVError
       ? error
       : new RaftKVError("INTERNAL", "the request failed with an unexpected error");
-  const { code, message, action, outcome, keyspace, shard, group, node, budget } = known;
-  const fields = { code, message, action, outcome, keyspace, shard, group, node, budget };
+  const { code, message, action, outcome, keyspace, index, shard, group, node, budget } = known;
+  const fields = { code, message, action, outcome, keyspace, index, shard, group, node, budget };
   const text = `${JSON.stringify({ error: fields })}\n`;
   if (response.headersSent) {
     response.destroy();

@@ -42,6 +42,8 @@ export interface IndexSelector {
   readonly name: string;
   /** The most terms that a selector has. */
   readonly terms: number;
+  /** Set by the admin tools, which take the stored definition whatever this process has declared. */
+  readonly isOperator?: boolean;
   /** Whether the terms must identify at most one key. */
   readonly isExact?: true;
 }

@@ -64,18 +64,26 @@ export class DeclaredIndexes {
   }
 
   /** Adds the indexes that a keyspace lacks, and waits for their builds. @throws `INDEX_CONFLICT` */
-  async declare(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void> {
+  async declare(
+    keyspace: string,
+    indexes: readonly IndexDefinition[],
+    isOperator = false,
+  ): Promise<void> {
     if (indexes.length === 0) return;
     try {
-      await this.addAndWait(keyspace, indexes);
+      await this.addAndWait(keyspace, indexes, isOperator);
     } catch (error) {
       // The local directory still listed a dropped index. It has caught up since.
       if (!(error instanceof RaftKVError) || error.code !== "NO_SUCH_INDEX") throw error;
-      await this.addAndWait(keyspace, indexes);
+      await this.addAndWait(keyspace, indexes, isOperator);
     }
   }
 
-  private async addAndWait(name: string, indexes: readonly IndexDefinition[]): Promise<void> {
+  private async addAndWait(
+    name: string,
+    indexes: readonly IndexDefinition[],
+    isOperator: boolean,
+  ): Promise<void> {
     const { context } = this;
     const isStored = (wanted: IndexDefinition) => {
       const stored = findIndex(context.entry(name), wanted.name);
@@ -83,9 +91,14 @@ export class DeclaredIndexes {
     };
     if (!indexes.every(isStored)) await context.add(name, indexes);
     const keyspace = context.entry(name);
-    for (const index of indexes) this.expected.set(idOf(keyspace, index.name), index);
+    if (!isOperator)
+      for (const index of indexes) this.expected.set(idOf(keyspace, index.name), index);
     const waits = indexes.map(async (wanted) => {
-      const index = await this.resolve(name, { name: wanted.name, terms: 0 }, DEFAULT_CALL);
+      const index = await this.resolve(
+        name,
+        { name: wanted.name, terms: 0, isOperator },
+        DEFAULT_CALL,
+      );
       const isBuilt = await context.listing.waitUntilIndexed(keyspace, index);
       if (isBuilt) await this.warnOfInvalidKeys(keyspace, index);
       if (index.stage === undefined) return;
@@ -126,7 +139,7 @@ export class DeclaredIndexes {
     if (index === undefined) return noSuchIndex(keyspace, selector.name);
     const details = { keyspace: name, index: index.name };
     const expected = this.expected.get(idOf(keyspace, index.name));
-    if (expected !== undefined && !isSameIndex(index, expected))
+    if (expected !== undefined && !selector.isOperator && !isSameIndex(index, expected))
       return new RaftKVError("INDEX_CONFLICT", describeConflict(name, index, expected), details);
     if (selector.isExact) return checkExact(name, index, selector.terms) ?? index;
     if (selector.terms <= index.fields.length) return index;
@@ -148,8 +161,8 @@ export class DeclaredIndexes {
   }
 
   /** Describes one index. @throws `NO_SUCH_INDEX` or `INDEX_CONFLICT` */
-  async status(keyspace: string, name: string): Promise<IndexStatus> {
-    const index = await this.resolve(keyspace, { name, terms: 0 }, DEFAULT_CALL);
+  async status(keyspace: string, name: string, isOperator = false): Promise<IndexStatus> {
+    const index = await this.resolve(keyspace, { name, terms: 0, isOperator }, DEFAULT_CALL);
     return this.describe(this.context.entry(keyspace), index);
   }
 

@@ -42,6 +42,7 @@ import { commandDirectory } from "../keyspaces/directory-commands.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import { limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
+import { type IndexService, indexPorts } from "./index-ports.ts";
 import { NodeScheduleReads } from "./schedule-reads.ts";
 
 /** A command with megabytes of entries may take long on a busy disk. */
@@ -54,15 +55,16 @@ const SHARD_COMMAND_CALL: CallSettings = {
 
 /** Returns the `KeyspaceService` that `init` starts. */
 export type FindService = () => Promise<
-  Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace" | "addIndexes" | "indexes"> & {
-    shards: AdminPorts["shards"];
-    registerIfMissing(
-      name: string,
-      policy: SplitMergePolicyFields,
-      options?: RaftOptions,
-      hosted?: BuiltInId,
-    ): Promise<void>;
-  }
+  IndexService &
+    Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace" | "addIndexes" | "indexes"> & {
+      shards: AdminPorts["shards"];
+      registerIfMissing(
+        name: string,
+        policy: SplitMergePolicyFields,
+        options?: RaftOptions,
+        hosted?: BuiltInId,
+      ): Promise<void>;
+    }
 >;
 
 /** Implements `AdminPorts` for an active node. */
@@ -76,6 +78,7 @@ export class NodeAdminPorts implements AdminPorts {
   readonly conflicts: AdminPorts["conflicts"];
   readonly spool: AdminPorts["spool"];
   readonly schedules: AdminPorts["schedules"];
+  readonly indexes: AdminPorts["indexes"];
   private readonly core: Core;
   private readonly keyspaces: LocalKeyspaces;
   private readonly service: FindService;
@@ -92,6 +95,7 @@ export class NodeAdminPorts implements AdminPorts {
     this.cuts = core.cuts;
     this.conflicts = core.conflicts;
     this.spool = core.spool;
+    this.indexes = indexPorts(service);
     this.schedules = new NodeScheduleReads(core, keyspaces);
   }
 

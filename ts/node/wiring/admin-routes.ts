@@ -8,6 +8,7 @@ import { dashboardRoutes } from "../../admin/dashboard/routes.ts";
 import { DATA_PATHS } from "../../admin/dashboard/types.ts";
 import { backupRoutes } from "../../admin/http/backup.ts";
 import { healthRoutes } from "../../admin/http/health.ts";
+import { indexRoutes } from "../../admin/http/indexes.ts";
 import { operationRoutes } from "../../admin/http/operations.ts";
 import { queueRoutes } from "../../admin/http/queues.ts";
 import type { Route } from "../../admin/http/route.ts";
@@ -44,7 +45,16 @@ export function adminRoutes(node: AdministeredNode): Route[] {
   const watch = watchRoutes(() => node.gateway());
   const dashboard = [...dashboardRoutes(node.dashboard), ...dataRoutes(() => node.adminPorts())];
   const queues = queueRoutes(() => node.adminPorts());
-  return [...operationRoutes(node.admin), ...queues, ...backup, ...health, ...watch, ...dashboard];
+  const indexes = indexRoutes(() => node.adminPorts());
+  return [
+    ...operationRoutes(node.admin),
+    ...queues,
+    ...indexes,
+    ...backup,
+    ...health,
+    ...watch,
+    ...dashboard,
+  ];
 }
 
 /** The routes of a server that has only the dashboard. */

@@ -9,7 +9,7 @@ import type { KeyspaceSummary, NodeState, NodeSummary } from "../../admin/dashbo
 import { byName, type Overview, overviewPoller, storedBytesOf } from "../../admin/overview.ts";
 import type { QueuePorts } from "../../admin/ports.ts";
 import type { QueueMonitor, QueueReading } from "../../admin/queues/monitor.ts";
-import type { GroupView, NodeView, StoredBytes } from "../../admin/types.ts";
+import type { GroupView, IndexView, NodeView, StoredBytes } from "../../admin/types.ts";
 import { within } from "../../base/flow/deadline.ts";
 import { DASHBOARD_KEYSPACES_MAX } from "../../base/limits.ts";
 import { residentBytes } from "../../base/metrics/process-memory.ts";
@@ -102,6 +102,7 @@ class NodeDashboardView implements DashboardNode {
     const [outage, gone] = [this.outage(), core.controller.unreachableNodes()];
     const goneNames = new Set([...gone.keys()].map((id) => core.nameOf(id)));
     const groups = polled.map((group) => currentGroup(group, outage, goneNames));
+    const listed = keyspacesOf(keyspaces, groups, reports, outage);
     const { node, version, healthy, problems, warnings, transactions, schedules } = status;
     return {
       ...{ node, version, healthy, problems, warnings, transactions, storage },
@@ -110,7 +111,8 @@ class NodeDashboardView implements DashboardNode {
       nodes: nodes.map((it) => nodeOf(it, goneNames.has(it.name))),
       groupCount: groups.length,
       groups: [...groups].sort((a, b) => rank(a) - rank(b)).slice(0, DASHBOARD_GROUPS_MAX),
-      ...keyspacesOf(keyspaces, groups, reports, outage),
+      ...listed,
+      indexes: indexesOf(listed.keyspaces, status.indexes ?? []),
       decisions: status.decisions ?? [],
       transfers: status.transfers,
       snapshots: status.snapshots ?? [],
@@ -212,6 +214,17 @@ function currentOf(
 function rank({ state }: GroupView): number {
   if (state === "no leader") return 0;
   return state === "ok" ? 2 : 1;
+}
+
+function indexesOf(keyspaces: readonly KeyspaceSummary[], all: readonly IndexView[]): IndexView[] {
+  const isDown = new Map(
+    keyspaces.map(({ name, withoutLeader }) => [name, Boolean(withoutLeader)]),
+  );
+  return all
+    .filter(({ keyspace }) => isDown.has(keyspace))
+    .map((index) =>
+      isDown.get(index.keyspace) ? { ...index, progress: null, isReady: false } : index,
+    );
 }
 
 function currentGroup(group: GroupView, outage: Outage, gone: ReadonlySet<string>): GroupView {

@@ -9,6 +9,7 @@ import { drain } from "./commands/drain.ts";
 import { exportData } from "./commands/export.ts";
 import { groups } from "./commands/groups.ts";
 import { importData } from "./commands/import.ts";
+import { index } from "./commands/indexes.ts";
 import { init } from "./commands/init.ts";
 import { keyspaces } from "./commands/keyspaces.ts";
 import { nodes } from "./commands/nodes.ts";
@@ -30,7 +31,7 @@ export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>
   Server: [serve],
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
   Maintenance: [transferLeader, drain, safeToStop, split, merge],
-  Data: [keys, get, set, deleteKey, query, command, queue, exportData, importData],
+  Data: [keys, get, set, deleteKey, query, command, index, queue, exportData, importData],
   "Backup and recovery": [backup, restore, abandonRestore, recover],
   Diagnostics: [verify, sysdump],
   "Getting started": [demo, init],

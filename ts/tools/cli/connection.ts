@@ -1,8 +1,10 @@
 /** The CLI's HTTP client. */
+
 import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
 import { VALUE_TYPE } from "../../admin/http/route.ts";
 import { decodeMessage } from "../../base/codec/value.ts";
+import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
 import { findAdminToken } from "../../config/options/generated-credentials.ts";
 import { findCertificateProblem } from "../../replica/addon/pem.ts";
 
@@ -82,6 +84,15 @@ export class Connection {
   /** Like `call`, for any path. */
   post<T>(path: string, args: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<T> {
     return this.run(path, args, TIMEOUT_MS, signal);
+  }
+
+  /** Like `call`, without a timeout. The caller must notice a hung node, and abort. */
+  callUntilDone<T>(
+    operation: string,
+    args: Readonly<Record<string, unknown>>,
+    signal: AbortSignal,
+  ): Promise<T> {
+    return this.run(`/v1/${operation}`, args, OPTION_TIME_MAX_MS, signal);
   }
 
   /** Runs a read-only operation with a short timeout, to detect a hung node quickly. */

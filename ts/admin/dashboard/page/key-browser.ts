@@ -1,9 +1,10 @@
 /** The key browser. */
 import type { BrowsedKey, BrowsedPage } from "../../browse-types.ts";
+import type { IndexView } from "../../types.ts";
 import { DATA_PATHS } from "../types.ts";
 import { type DataClient, problemOf } from "./data-client.ts";
 import { closeDetail, showDetail } from "./detail.ts";
-import { byId, makeScrollable, setText } from "./dom.ts";
+import { byId, createElement, KeyedList, makeScrollable, setAttribute, setText } from "./dom.ts";
 import { age, count, pluralize, previewText } from "./format.ts";
 import { Pager } from "./pager.ts";
 import { type KeyspaceRoute, linkOf } from "./route.ts";
@@ -16,6 +17,13 @@ const KEY_CHARACTERS_MAX = 200;
 export class KeyBrowser {
   private readonly client: DataClient;
   private readonly input = byId<HTMLInputElement>("prefix");
+  private readonly order = byId<HTMLSelectElement>("key-order");
+  private readonly orders = new KeyedList(this.order, (value: string) => ({
+    element: createElement("option", {
+      text: value ? `Index ${value}` : "Key",
+      attributes: { value },
+    }),
+  }));
   private readonly pager = new Pager("keys");
   private readonly table = new Table<BrowsedKey>("Keys", [
     {
@@ -40,6 +48,10 @@ export class KeyBrowser {
     byId("keys").append(this.table.element);
     makeScrollable(byId("keys"), "Page of keys");
     client.onToken(() => void this.load());
+    this.order.addEventListener("change", () => {
+      const changes = { index: this.order.value, prefix: "", cursors: [] };
+      if (this.shown !== undefined) location.hash = linkOf(this.shown, changes);
+    });
     byId("prefix-form").addEventListener("submit", (event) => {
       event.preventDefault();
       if (this.shown === undefined) return;
@@ -50,13 +62,27 @@ export class KeyBrowser {
   }
 
   /** Loads the route's page, unless it is already shown. */
-  show(route: KeyspaceRoute): void {
+  show(route: KeyspaceRoute, indexes: readonly IndexView[]): void {
+    this.showOrders(route, indexes);
     const before = this.shown;
     if (before !== undefined && linkOf(before) === linkOf(route)) return;
-    if (before?.keyspace !== route.keyspace || before.prefix !== route.prefix) this.leave();
+    const search = (it: KeyspaceRoute) => linkOf(it, { cursors: [] });
+    if (before === undefined || search(before) !== search(route)) this.leave();
     this.shown = route;
     this.input.value = route.prefix;
+    this.order.value = route.index;
     void this.load();
+  }
+
+  private showOrders({ index }: KeyspaceRoute, indexes: readonly IndexView[]): void {
+    const names = [...new Set(["", ...indexes.map(({ name }) => name), index])];
+    this.orders.update(names, String, () => undefined);
+    this.order.hidden = names.length === 1;
+    const [first = "a field", ...others] = indexes.find(({ name }) => name === index)?.fields ?? [];
+    const several = others.length === 0 ? "" : `, or an array [${[first, ...others].join(", ")}]`;
+    const ofKeys = 'Text such as user:1, or an array such as ["users"]';
+    setText(byId("prefix-label"), index === "" ? "Prefix" : "Terms");
+    setAttribute(this.input, "placeholder", index === "" ? ofKeys : `The exact ${first}${several}`);
   }
 
   /** Cancels requests and clears the table. */
@@ -74,8 +100,8 @@ export class KeyBrowser {
     const signal = this.nextRequest();
     setText(byId("keys-status"), "Loading…");
     try {
-      const { keyspace, prefix, cursors } = this.shown;
-      const body = { keyspace, prefix, cursor: cursors.at(-1) };
+      const { keyspace, prefix, index, cursors } = this.shown;
+      const body = { keyspace, prefix, index: index || undefined, cursor: cursors.at(-1) };
       const page = await this.client.post<BrowsedPage>(DATA_PATHS.keys, body, signal);
       this.render(page, "");
     } catch (error) {
@@ -91,7 +117,7 @@ export class KeyBrowser {
     this.pager.loaded(this.shown, page?.cursor ?? null);
     this.table.update(entries, ({ key }) => JSON.stringify(key));
     byId("keys").scrollTop = 0;
-    setText(byId("keys-status"), page === undefined ? "" : this.statusOf(page));
+    setText(byId("keys-status"), page === undefined ? "" : this.statusOf(page) + omittedText(page));
   }
 
   private statusOf({ entries, order, scanned, cursor }: BrowsedPage): string {
@@ -99,10 +125,12 @@ export class KeyBrowser {
     const isFiltered = this.shown?.prefix !== "";
     if (entries.length === 0 && cursor === null) {
       if (number > 1) return "There are no further keys.";
+      const hint = 'No key has these terms. Their types matter: 42 is a number, and "42" a string.';
+      if (order === "index") return isFiltered ? hint : "No key has the fields of this index.";
       return isFiltered ? "No key has this prefix." : "The keyspace has no keys.";
     }
     const page = `Page ${count(number)}: ${pluralize(entries.length, "key")}`;
-    if (order === "key") return `${page}, in key order.`;
+    if (order !== "hash") return `${page}, in ${order} order.`;
     if (!isFiltered) return `${page}, in hash order.`;
     const more = cursor === null ? "" : " Next continues the search.";
     return `${page} among ${count(scanned)} searched, in hash order.${more}`;
@@ -140,6 +168,12 @@ export class KeyBrowser {
     this.request = new AbortController();
     return this.request.signal;
   }
+}
+
+function omittedText({ omitted = 0 }: BrowsedPage): string {
+  if (omitted === 0) return "";
+  const keys = pluralize(omitted, "key");
+  return ` The index omits ${keys} with an invalid field: see \`npx raft-kv index status\`.`;
 }
 
 function ttlText({ ttl }: BrowsedKey): string {

@@ -4,6 +4,7 @@ import { totalOf } from "./cells.ts";
 import type { DataClient } from "./data-client.ts";
 import { byId, markCurrent, setAttribute, setText } from "./dom.ts";
 import { bytes, compact, kindName, per, pluralize } from "./format.ts";
+import { Indexes } from "./indexes.ts";
 import { KeyBrowser } from "./key-browser.ts";
 import type { Model } from "./model.ts";
 import { Policy } from "./policy.ts";
@@ -13,12 +14,13 @@ import { ShardCharts } from "./shards.ts";
 import { hasOneShard, SingleShard } from "./single-shard.ts";
 import { isUnknown } from "./stale.ts";
 
-const TABS: readonly Tab[] = ["queue", "shards", "keys"];
+const TABS: readonly Tab[] = ["queue", "shards", "keys", "indexes"];
 
 /** Shows a keyspace's heading and the selected tab. */
 export class KeyspacePage {
   private readonly keys: KeyBrowser;
   private readonly queue: QueuePanel;
+  private readonly indexes = new Indexes();
   private readonly single = new SingleShard();
   private readonly policy = new Policy();
   private charts: ShardCharts | undefined;
@@ -43,7 +45,10 @@ export class KeyspacePage {
     byId("tabs").hidden = !mayExist;
     const queue = view.queues.find((one) => one.keyspace === name);
     byId("queue-tab").hidden = queue === undefined;
+    const indexes = (view.indexes ?? []).filter((one) => one.keyspace === name);
+    byId("indexes-tab").hidden = indexes.length === 0;
     const isAvailable = {
+      indexes: indexes.length > 0,
       shards: keyspace !== undefined,
       keys: mayExist,
       queue: queue !== undefined,
@@ -60,12 +65,15 @@ export class KeyspacePage {
     const reason =
       route.tab === "queue"
         ? `${name} is not a queue.`
-        : `Only the first ${pluralize(view.keyspaces.length, "keyspace")} have charts.`;
+        : keyspace === undefined
+          ? `Only the first ${pluralize(view.keyspaces.length, "keyspace")} have this view.`
+          : `${name} has no declared indexes.`;
     if (shown === null) setText(missing, mayExist ? reason : `There is no keyspace ${name}.`);
     if (shown !== "keys") this.keys.leave();
     if (shown !== "queue") this.queue.leave();
     if (shown === "shards" && keyspace !== undefined) this.showCharts(keyspace, view, model);
-    if (shown === "keys") this.keys.show(route);
+    if (shown === "keys") this.keys.show(route, indexes);
+    if (shown === "indexes") this.indexes.update(indexes);
     if (shown === "queue" && queue !== undefined) this.queue.show(queue, route, view);
   }
 

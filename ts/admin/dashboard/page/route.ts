@@ -2,12 +2,14 @@
 import { JOB_STATES, type JobState } from "../../queues/types.ts";
 
 /** A tab of a keyspace's page. */
-export type Tab = "shards" | "keys" | "queue";
+export type Tab = "shards" | "keys" | "indexes" | "queue";
 
 /** The selection in a list of keys or jobs. */
 export interface Place {
   /** The key browser's filter. */
   readonly prefix: string;
+  /** The declared index by which keys are listed, or empty for none. */
+  readonly index: string;
   /** The state of the listed jobs. */
   readonly state: JobState;
   /** The cursors of the pages from the second to the current one. A cursor only leads forward. */
@@ -36,8 +38,9 @@ export function parseRoute(fragment: string): PageRoute {
   return {
     page: "keyspace",
     keyspace,
-    tab: tab === "keys" || tab === "queue" ? tab : "shards",
+    tab: tab === "keys" || tab === "indexes" || tab === "queue" ? tab : "shards",
     prefix: parameters.get("prefix") ?? "",
+    index: parameters.get("index") ?? "",
     state: JOB_STATES.find((state) => state === parameters.get("state")) ?? "dead",
     cursors: parameters.getAll("cursor"),
   };
@@ -47,9 +50,10 @@ export function parseRoute(fragment: string): PageRoute {
 export function keyspaceLink(
   keyspace: string,
   tab: Tab = "shards",
-  { prefix = "", state = "dead", cursors = [] }: Partial<Place> = {},
+  { prefix = "", index = "", state = "dead", cursors = [] }: Partial<Place> = {},
 ): string {
   const parameters = new URLSearchParams();
+  if (index !== "") parameters.set("index", index);
   if (prefix !== "") parameters.set("prefix", prefix);
   if (state !== "dead") parameters.set("state", state);
   for (const cursor of cursors) parameters.append("cursor", cursor);

@@ -11,7 +11,7 @@ import {
   type QueueView,
 } from "../../../admin/queues/types.ts";
 import { toPrintableJson } from "../../../base/escape.ts";
-import { nearestName } from "../../../base/suggestions.ts";
+import { type Action, runAction } from "../actions.ts";
 import { type CliCommand, EXIT, type ExitCode, type Invocation, UsageError } from "../command.ts";
 import { withOutcome } from "../connection.ts";
 import { count, duration, pluralize } from "../format.ts";
@@ -26,13 +26,6 @@ const JOBS_PAGE = 1_000;
 const CELL_CHARACTERS_MAX = 120;
 /** How long each request of `queue drain` works before it reports progress. */
 const DRAIN_STEP_MS = 250;
-
-interface Action {
-  /** The words after the action's name. */
-  readonly usage: string;
-  readonly options?: readonly string[];
-  run(invocation: Invocation, keyspace: string | undefined, id?: string): Promise<ExitCode>;
-}
 
 const ACTIONS: ReadonlyMap<string, Action> = new Map<string, Action>([
   ["status", { usage: "[QUEUE]", run: showStatus }],
@@ -69,34 +62,8 @@ export const queue: CliCommand = {
     "pause QUEUE stops all workers from taking jobs, until resume QUEUE.",
   ].join("\n\n"),
   options: OPTIONS,
-  async run(invocation) {
-    const [name = "", ...words] = invocation.positionals;
-    const action = ACTIONS.get(name);
-    if (action === undefined) {
-      const near = nearestName(name, [...ACTIONS.keys()]);
-      const hint =
-        near === null ? `Use ${[...ACTIONS.keys()].join(", ")}` : `Did you mean ${near}?`;
-      throw new UsageError(`unknown action ${name}. ${hint}`);
-    }
-    checkUsage(name, action, words, invocation.options);
-    return action.run(invocation, words[0], words[1]);
-  },
+  run: async (invocation) => runAction(queue, ACTIONS, invocation),
 };
-
-function checkUsage(
-  name: string,
-  { usage, options: known = [] }: Action,
-  words: readonly string[],
-  options: Invocation["options"],
-): void {
-  const fail = (problem: string) => new UsageError(`${problem}: raft-kv queue ${name} ${usage}`);
-  const parameters = usage.split(" ");
-  const missing = parameters[words.length];
-  if (missing?.startsWith("[") === false) throw fail(`${missing} is missing`);
-  if (words.length > parameters.length) throw fail(`unexpected argument ${words.at(-1)}`);
-  const stray = Object.keys(OPTIONS).find((one) => one in options && !known.includes(one));
-  if (stray !== undefined) throw fail(`--${stray} does not apply`);
-}
 
 const STATUS_COLUMNS: readonly Column<QueueView>[] = [
   { title: "QUEUE", value: ({ keyspace }) => keyspace },

@@ -1,5 +1,7 @@
 /** `raft-kv status` */
+
 import { snapshotText, transferText } from "../../../admin/format.ts";
+import { describeProgress } from "../../../admin/indexes/types.ts";
 import type {
   CallsView,
   ClientsView,
@@ -81,6 +83,11 @@ export const status: CliCommand = {
     for (const text of work) screen.line(screen.paint(`~ ${text}`, "yellow"));
     for (const [keyspace, progress] of Object.entries(view.indexing ?? {})) {
       const text = `~ ordered index of ${keyspace}: ${Math.floor(100 * progress)} %`;
+      screen.line(screen.paint(text, "yellow"));
+    }
+    for (const index of view.indexes ?? []) {
+      if (index.progress === null || index.isReady) continue;
+      const text = `~ index ${index.name} of ${index.keyspace}: ${describeProgress(index)}`;
       screen.line(screen.paint(text, "yellow"));
     }
     for (const { shard, reason } of view.busyShards ?? []) {
