@@ -1,13 +1,13 @@
 // A shop on the plain store. Each function is one transaction, so a crash never leaves half of it.
 //
 //   ["users", user]                   { email }
-//   ["emails", email]                 user: a unique index
 //   ["balances", user]                number
 //   ["articles", article]             { price, stock }
 //   ["orders", id]                    Order
 //   ["order-counts", user]            number
 //   ["sold", article]                 number
 //   ["receipts", id]                  text, written by the worker
+import { RaftKVError } from "raft-kv";
 
 /**
  * @typedef {import("raft-kv").Store} Store
@@ -17,7 +17,7 @@
  */
 
 /** Pass these to `openStore`. An index holds only the values that have all its fields. */
-export const indexes = { orders: ["user", "number"] };
+export const indexes = { email: { fields: ["email"], unique: true }, orders: ["user", "number"] };
 
 const WELCOME_CREDIT = 100;
 
@@ -26,16 +26,18 @@ const WELCOME_CREDIT = 100;
  * @param {Store} store @param {string} user @param {string} email
  */
 export async function signUp(store, user, email) {
-  const { ok, step } = await store
-    .atomic()
-    .check(["users", user], undefined)
-    .check(["emails", email], undefined)
-    .set(["users", user], { email })
-    .set(["emails", email], user)
-    .increment(["balances", user], WELCOME_CREDIT)
-    .commit();
-  if (ok) return "welcome";
-  return step === 0 ? "name taken" : "address taken";
+  try {
+    const { ok } = await store
+      .atomic()
+      .check(["users", user], undefined)
+      .set(["users", user], { email })
+      .increment(["balances", user], WELCOME_CREDIT)
+      .commit();
+    return ok ? "welcome" : "name taken";
+  } catch (error) {
+    if (error instanceof RaftKVError && error.code === "UNIQUE_VIOLATION") return "address taken";
+    throw error;
+  }
 }
 
 /**

@@ -46,18 +46,21 @@ it("the shop example keeps addresses unique, conserves money and stock, and page
   ]);
 });
 
-it("the shopping-cart example never reserves an item twice", async () => {
-  expect(await outputOf("shopping-cart")).toBe(
-    [
-      "ada puts 2 lamps into her cart: true",
-      "bob puts 2 lamps into his cart: false",
-      "bob takes 1: true",
-      "left on the shelf: 0",
-      "ada buys: { lamp: true }",
-      "left on the shelf: 0",
-      "",
-    ].join("\n"),
-  );
+it("the devices example keeps tenants apart and serial numbers unique", async () => {
+  expect((await outputOf("devices")).split("\n")).toEqual([
+    "globex registers acme's serial number: SERIAL_TAKEN",
+    "globex registers its own: OK",
+    "an unknown device reports: UNKNOWN_DEVICE",
+    "a page of ada's devices at acme: d1, d2",
+    "a page of ada's devices at acme: d3",
+    "low at acme: d3 5%, d1 15%",
+    "SN-G1 belongs to: globex",
+    "updated at acme: 3",
+    "firmware of two at acme and one at globex: 2, 2, 1",
+    "retired at acme: 3",
+    "globex registers the freed serial number: OK",
+    "",
+  ]);
 });
 
 it("the leaderboard example ranks and announces the top scorer", async () => {

@@ -2,7 +2,6 @@
 import { expect, it } from "vitest";
 import { leaderboard } from "../../../examples/leaderboard/leaderboard.mjs";
 import { rateLimiter } from "../../../examples/rate-limiter/limiter.mjs";
-import { articles } from "../../../examples/shopping-cart/modules.mjs";
 import type { ValuePerKey } from "../../../ts/index.ts";
 
 /** Runs commands on one key, as a shard does; time is the test's. */
@@ -30,25 +29,6 @@ it("a token bucket refills over time, up to its burst size", () => {
   expect(client.command({ cost: 1 }, 499).allowed).toBe(false);
   expect(client.command({ cost: 1 }, 500).allowed).toBe(true);
   expect(client.query("left", 3_600_000)).toBe(4);
-});
-
-it("stock is conserved when reservations expire or are replaced, sold or released", () => {
-  const lamp = key(articles);
-  const reserve = (cart: string, count: number, now: number) =>
-    lamp.command({ type: "reserve", cart, count, forMs: 1_000 }, now);
-  lamp.command({ type: "stock", count: 5 });
-  expect(reserve("ada", 3, 0)).toEqual({ ok: true, left: 2 });
-  expect(reserve("ada", 3, 0)).toEqual({ ok: true, left: 2 });
-  expect(reserve("bob", 3, 500)).toEqual({ ok: false, left: 2 });
-  expect(reserve("bob", 2, 500)).toEqual({ ok: true, left: 0 });
-  expect(lamp.query("left", 1_000)).toBe(3);
-  expect(lamp.command({ type: "sell", cart: "ada" }, 1_000)).toEqual({ ok: false, left: 3 });
-  expect(lamp.command({ type: "sell", cart: "bob" }, 1_000)).toEqual({ ok: true, left: 3 });
-  expect(lamp.command({ type: "release", cart: "bob" }, 1_000)).toEqual({ ok: false, left: 3 });
-  for (const count of [-5, Number.NaN]) {
-    const reserve = { type: "reserve", cart: "eve", count, forMs: 1 } as const;
-    expect(lamp.command(reserve, 1_000)).toEqual({ ok: false, left: 3 });
-  }
 });
 
 it.each([Infinity, Number.NaN, -1, "5", null])("the leaderboard rejects %s as points", (points) => {

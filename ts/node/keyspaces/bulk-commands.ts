@@ -96,7 +96,7 @@ export class BulkCommands {
     // would leave the work half done.
     let { timeout } = call;
     for (let from = start; from < end; ) {
-      const command = { ...shardCommand.allWithin(work.argument, { start: from, end }), ...work };
+      const command = shardCommand.allWithin(work.argument, { start: from, end }, work.bounds);
       const begun = performance.now();
       try {
         const reply = (await this.send(keyspace, from, command, {

@@ -51,7 +51,12 @@ export type ShardCommand =
   | ({ readonly type: "place"; readonly entries: Uint8Array } & ConflictRule)
   /** `place` for entries that were uploaded to the leader's spool. */
   | ({ readonly type: "placeSpooled"; readonly id: string; readonly length: number } & ConflictRule)
-  | ({ readonly type: "allWithin"; readonly argument: unknown } & HashRange)
+  /** `bounds` needs feature level 4, because 0.4.0 would ignore it. */
+  | ({
+      readonly type: "allWithin";
+      readonly argument: unknown;
+      readonly bounds?: KeyBounds;
+    } & HashRange)
   | ExpectCommand
   | ({
       readonly type: "begin";
@@ -134,11 +139,12 @@ export const shardCommand = {
     overwrite,
   }),
   /** Runs a command on the owned keys in a range. The shard must own the range's first hash. */
-  allWithin: (argument: unknown, { start, end }: HashRange): ShardCommand => ({
+  allWithin: (argument: unknown, { start, end }: HashRange, bounds?: KeyBounds): ShardCommand => ({
     type: "allWithin",
     argument,
     start,
     end,
+    ...(bounds && { bounds }),
   }),
   /** To the receiver: opens the buffer for a range that group `from` will send. */
   expect: (transfer: number, { start, end }: HashRange, from: number): ShardCommand => ({

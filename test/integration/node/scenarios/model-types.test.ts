@@ -38,7 +38,10 @@ const Device = defineModel({
     bytes: (device) => device.bytes,
     has: (device, tag: string) => device.tags.includes(tag),
   },
-  indexes: { place: ["tenant", "place.city", "place.since"], serial: { fields: ["serial"] } },
+  indexes: {
+    place: ["tenant", "place.city", "place.since"],
+    serial: { fields: ["serial"], unique: true },
+  },
 });
 
 type Devices = KeyspaceOf<typeof Device>;
@@ -130,7 +133,11 @@ it("indexes have the names, terms and query results of their model", async () =>
   expect(entries).toEqual([{ key: ["acme", 1], value: 7 }]);
   for await (const { value } of byPlace.entries({ start: ["acme"], query: { has: "new" } }))
     expectTypeOf(value).toEqualTypeOf<boolean>();
+  const found = await devices.index("serial").get("SN-1", { query: "bytes" });
+  expectTypeOf(found?.value).toEqualTypeOf<number | undefined>();
   void (() => {
+    // @ts-expect-error: a term of another type
+    devices.index("serial").get(1);
     // @ts-expect-error: a misspelt index
     devices.index("palce");
     // @ts-expect-error: a term of another type

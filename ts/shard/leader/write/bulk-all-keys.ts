@@ -6,7 +6,7 @@ import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
 import type { Refusal } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { Call } from "../../commands/calls.ts";
-import { EVERY_KEY, type KeyBounds, type ShardCommand } from "../../protocol/requests.ts";
+import { EVERY_KEY, type ShardCommand } from "../../protocol/requests.ts";
 import { checkSelection } from "../read/selection.ts";
 import { applyBulk, type BulkOperationsContext, confirm, resultOf } from "./bulk-entries.ts";
 import { BulkTally } from "./bulk-tally.ts";
@@ -27,9 +27,7 @@ export interface EarlierAlarms {
   rounds: number;
 }
 
-export type AllWithinCommand = Extract<ShardCommand, { readonly type: "allWithin" }> & {
-  readonly bounds?: KeyBounds;
-};
+export type AllWithinCommand = Extract<ShardCommand, { readonly type: "allWithin" }>;
 
 /** The next keys of a step in hash order, and the hash that follows them. */
 export interface KeyPage {
