@@ -214,14 +214,25 @@ it("reruns a whole batch that began on a value which a put had replaced", async 
 });
 
 it("discards a loaded value that a put has overtaken", async () => {
-  const { nodes, leader, follower } = await openEverywhere();
+  const { name, nodes, leader, follower } = await openEverywhere();
   await follower.store.set("key", 1);
   const { engine } = coreOf(nodes.leader);
-  const findRecords = engine.findRecords.bind(engine);
+  const [tryFindRecord, findRecords] = [
+    engine.tryFindRecord.bind(engine),
+    engine.findRecords.bind(engine),
+  ];
+  const { group: own } = replicaOf(nodes.leader, `${name}_0`);
+  let isOvertaken = false;
+  const isDelayed = (group: number, keys: Uint8Array) =>
+    !isOvertaken && group === own && Buffer.from(keys).includes("key");
   onTestFinished(() => void vi.restoreAllMocks());
-  vi.spyOn(engine, "tryFindRecord").mockReturnValueOnce(false);
-  vi.spyOn(engine, "findRecords").mockImplementationOnce(async (...request) => {
-    const found = await findRecords(...request);
+  vi.spyOn(engine, "tryFindRecord").mockImplementation(
+    (group, key, isQuery) => !isDelayed(group, key) && tryFindRecord(group, key, isQuery),
+  );
+  vi.spyOn(engine, "findRecords").mockImplementation(async (group, keys) => {
+    const found = await findRecords(group, keys);
+    if (!isDelayed(group, keys)) return found;
+    isOvertaken = true;
     await follower.store.set("key", 5);
     await leader.store.get("other");
     return found;
