@@ -6,10 +6,11 @@ mod proposer;
 mod puts;
 mod rounds;
 mod routes;
+mod sources;
 mod submission;
 
 pub(crate) use forwarding::{ADDRESS_BYTES, Outcome, unless_replaced};
 pub(crate) use proposer::Proposer;
-pub(crate) use rounds::Writer;
 pub(crate) use routes::Routes;
+pub(crate) use sources::Writer;
 pub(crate) use submission::{Groups, Submission};

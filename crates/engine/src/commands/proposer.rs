@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::commands::forwarding::{Forward, Outcome};
-use crate::commands::rounds::Source;
+use crate::commands::sources::Source;
 use crate::entries::{Calls, ClosedInFlight, Pacer, PendingRefusals, Proposal};
 use crate::error::EngineError;
 use crate::groups::{CommandQueue, Destination, Group, Intake, wake_group};

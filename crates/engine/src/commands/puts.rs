@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::commands::forwarding::Outcome;
 use crate::commands::proposer::Proposer;
-use crate::commands::rounds::Writer;
+use crate::commands::sources::Writer;
 use crate::entries::{
     Arrival, Outlet, PacedEntry, PutSummary, Round, STORED_HEADER_BYTES, encode_answers,
     encode_puts,

@@ -1,6 +1,5 @@
 //! Applies the batching rule to the puts and the host's entries of all shards.
 
-use std::cmp;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,44 +7,22 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::commands::proposer::Proposer;
+use crate::commands::sources::{Source, Writer};
 use crate::entries::{PacedEntry, Pacer};
 use crate::groups::{Destination, Group};
 use crate::host::Event;
 use crate::world::busy_time;
 
-/// Who encodes a shard's entry.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Writer {
-    Puts,
-    Host,
-}
-
-/// A shard's puts, or its host's batches.
-pub(super) struct Source(Arc<Group>, Writer);
-
-impl Ord for Source {
-    fn cmp(&self, other: &Self) -> cmp::Ordering {
-        (self.0.id, self.1).cmp(&(other.0.id, other.1))
-    }
-}
-
-impl PartialOrd for Source {
-    fn partial_cmp(&self, other: &Self) -> Option<cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Source {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Source {}
+/// This many commands outweigh the cost of an entry, so they never wait. Holding them would leave the
+/// host idle while the entry before them commits, and the engine idle while it runs the next ones.
+const FULL_COMMANDS: usize = 256;
 
 impl Proposer {
     /// Whether a writer may propose its queued `writes` now. If not, it is told when it must.
     pub(crate) fn admits(&self, group: &Arc<Group>, writer: Writer, writes: usize) -> bool {
+        if writer == Writer::Host && writes >= FULL_COMMANDS {
+            return true;
+        }
         let source = Source(group.clone(), writer);
         self.pace(|pacer, now| pacer.admits(now, source, *group.pace.lock(), writes))
     }

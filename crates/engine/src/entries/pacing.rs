@@ -36,11 +36,18 @@ const COST_SAMPLE_ENTRIES: u32 = 32;
 /// A shard's commit latency rises by at most this much per entry, to ignore outliers.
 const LATENCY_STEP_MAX: Duration = Duration::from_millis(1);
 
-/// The longest that a round gathers.
-const GATHER_MAX: Duration = Duration::from_millis(2);
-/// Gathering is judged after this many rounds. If it has not paid, the next rounds skip it.
+/// The longest that a round gathers, and the same in commit latencies. Callers who read between
+/// their writes need more than one.
+const GATHER_MAX: Duration = Duration::from_millis(3);
+const GATHER_LATENCIES_MAX: u32 = 2;
+/// Gathering is judged after this many rounds.
 const TRIAL_ROUNDS: u32 = 16;
-const SKIPPED_ROUNDS: u32 = 512;
+/// After a failed trial, this many rounds skip gathering. Each further failure in a row multiplies
+/// the number by four, so that a chance failure costs little and a lasting one causes few waits.
+const SKIPPED_ROUNDS_MIN: u32 = 16;
+const SKIPPED_ROUNDS_MAX: u32 = 1024;
+/// The factor by which replies must raise the arrival rate.
+const ARRIVAL_GAIN_MIN: f64 = 1.5;
 
 /// A wait for returning callers.
 #[derive(Clone, Copy, Debug)]
@@ -68,12 +75,12 @@ struct Trial {
 }
 
 impl Trial {
-    /// Whether callers returned in time, and replies at least doubled the arrival rate.
+    /// Whether callers returned in time, and replies raised the arrival rate.
     fn has_paid(&self) -> bool {
         let (gathering, committing) = (self.while_gathering, self.while_committing);
         let weigh = |a: Arrivals, b: Arrivals| a.writes as f64 * b.time.as_secs_f64();
         2 * self.missed_targets <= self.rounds
-            && weigh(gathering, committing) > 2.0 * weigh(committing, gathering)
+            && weigh(gathering, committing) > ARRIVAL_GAIN_MIN * weigh(committing, gathering)
     }
 }
 
@@ -122,7 +129,9 @@ pub(crate) struct Pacer<Source> {
     deadline: Option<Instant>,
     gathering: Option<Gathering>,
     trial: Trial,
+    /// The rounds left to skip gathering, and their number after the next failed trial.
     skipped_rounds: u32,
+    backoff_rounds: u32,
 }
 
 impl<Source: Ord> Pacer<Source> {
@@ -137,6 +146,7 @@ impl<Source: Ord> Pacer<Source> {
             gathering: None,
             trial: Trial::default(),
             skipped_rounds: 0,
+            backoff_rounds: SKIPPED_ROUNDS_MIN,
         }
     }
 
@@ -160,6 +170,8 @@ impl<Source: Ord> Pacer<Source> {
         if is_fresh && may_join && self.waiting.is_empty() {
             return true;
         }
+        // A pause in which nothing waited says nothing about gathering.
+        (self.gathering).take_if(|it| self.waiting.is_empty() && now >= it.since + GATHER_MAX);
         self.queued += writes;
         self.queued -= self.waiting.insert(source, writes).unwrap_or(0);
         let until = self.wait_for(now, pace.latency).unwrap_or(now);
@@ -171,7 +183,7 @@ impl<Source: Ord> Pacer<Source> {
     fn wait_for(&self, now: Instant, latency: Duration) -> Option<Instant> {
         if self.round.entries_in_flight == 0 {
             let gathering = self.gathering.filter(|it| self.queued < it.target)?;
-            return Some(gathering.since + latency.min(GATHER_MAX));
+            return Some(gathering.since + (latency * GATHER_LATENCIES_MAX).min(GATHER_MAX));
         }
         let given_up = self.round.proposed_at? + (latency * WAIT_LATENCIES_MAX).min(WAIT_MAX);
         if self.is_cpu_bound(latency) {
@@ -282,8 +294,8 @@ impl<Source: Ord> Pacer<Source> {
             self.trial.while_committing.writes += queued;
             self.trial.while_committing.time += now - entry.since;
         }
-        if self.trial.rounds >= TRIAL_ROUNDS && !std::mem::take(&mut self.trial).has_paid() {
-            self.skipped_rounds = SKIPPED_ROUNDS;
+        if self.trial.rounds >= TRIAL_ROUNDS {
+            self.end_trial();
         }
         let target = (3 * (self.round.writes + queued)).div_ceil(4);
         let gathers = self.skipped_rounds == 0 && self.is_cpu_bound(pace.latency);
@@ -295,6 +307,15 @@ impl<Source: Ord> Pacer<Source> {
         });
         let until = self.wait_for(now, pace.latency).unwrap_or(now);
         self.deadline = self.deadline.map(|_| until);
+    }
+
+    fn end_trial(&mut self) {
+        if std::mem::take(&mut self.trial).has_paid() {
+            self.backoff_rounds = SKIPPED_ROUNDS_MIN;
+        } else {
+            self.skipped_rounds = self.backoff_rounds;
+            self.backoff_rounds = (4 * self.backoff_rounds).min(SKIPPED_ROUNDS_MAX);
+        }
     }
 }
 

@@ -119,6 +119,17 @@ fn arrivals_at_a_fixed_rate_wait_only_for_the_round_in_flight() {
 }
 
 #[test]
+fn callers_who_come_in_bursts_are_gathered_in_each() {
+    let bursts = |step: usize, answered| match step % 2_000 {
+        0 | 15 => 48,
+        ..1_500 => answered,
+        _ => 0,
+    };
+    let (per_entry, _) = run(1, 20, bursts);
+    assert!(per_entry > 90.0, "{per_entry}");
+}
+
+#[test]
 fn a_single_caller_never_waits() {
     let (_, wait) = run(1, 20, |step, answered| answered + usize::from(step == 0));
     assert_eq!(wait, Duration::ZERO);
