@@ -31,7 +31,11 @@ export function patch(owner: object, name: string, patched: (real: never) => unk
 }
 
 /** Like `patch`, for a getter. */
-function patchGetter(owner: object, name: string, get: (this: never) => unknown): () => void {
+export function patchGetter(
+  owner: object,
+  name: string,
+  get: (this: never) => unknown,
+): () => void {
   const real = Object.getOwnPropertyDescriptor(owner, name);
   if (real === undefined) throw new Error(`cannot patch ${name}: no such member`);
   Object.defineProperty(owner, name, { get });

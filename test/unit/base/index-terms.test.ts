@@ -2,7 +2,12 @@
 import { fc, test as property } from "@fast-check/vitest";
 import { expect, test } from "vitest";
 import { encodeValue } from "../../../ts/base/codec/index.ts";
-import { encodeTerm, InvalidTerm, TermReader } from "../../../ts/base/indexes/terms.ts";
+import {
+  encodeTerm,
+  hasNullTerm,
+  InvalidTerm,
+  TermReader,
+} from "../../../ts/base/indexes/terms.ts";
 import { HASH_END } from "../../../ts/base/limits.ts";
 import { orderedKey } from "../../../ts/replica/addon/ordered-key.ts";
 import { createStandaloneShard } from "../../../ts/replica/addon/standalone-shard.ts";
@@ -135,4 +140,25 @@ test("dates and null sort after the types of keys", () => {
   const sorted = [Uint8Array.of(9), "z", 9n, 9, true, [9], new Date(-1), new Date(1), null];
   const terms = sorted.map((term) => encodeTerm(term));
   expect(terms.toSorted()).toEqual(terms);
+});
+
+test("only a whole field that is null exempts terms from uniqueness", () => {
+  const others = [
+    "\n\0\n",
+    Uint8Array.of(0, 10),
+    3.25,
+    new Date(10),
+    10n,
+    -245n,
+    true,
+    [null, ["\n"]],
+    [],
+  ];
+  const encode = (terms: readonly unknown[]) => terms.map((term) => encodeTerm(term)).join("");
+  for (const first of others) {
+    for (const second of others) {
+      expect(hasNullTerm(encode([first, second]))).toBe(false);
+      expect(hasNullTerm(encode([first, null, second]))).toBe(true);
+    }
+  }
 });

@@ -136,6 +136,16 @@ describe("on three members", () => {
     expect(log).toEqual(["a@", "undefined", "undefined", "b@", "a@", "owned@"]);
   });
 
+  it.each([1, 2, 3, 7])(
+    "refuses only the last command of a batch, after %i others",
+    async (count) => {
+      const key = `batch-${count}`;
+      await users.at(`${key}-owner`).set(`${key}@`);
+      const calls = [...Array(count), `${key}@`].map((email) => users.at(key).set(email));
+      expect(await outcomesOf(calls)).toEqual({ done: count, UNIQUE_VIOLATION: 1 });
+    },
+  );
+
   it("stores the term that a random command has returned", async () => {
     expect(await holderOf(await users.at("random").draw())).toBe("random");
   });

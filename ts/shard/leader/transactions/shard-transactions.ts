@@ -4,11 +4,9 @@ import { Reader } from "../../../base/codec/reader.ts";
 import { Writer, writeByte } from "../../../base/codec/writer.ts";
 import { RaftKVError } from "../../../base/errors.ts";
 import { Batcher } from "../../../base/flow/batcher.ts";
-import { ENDED, within } from "../../../base/flow/deadline.ts";
 import { isClientNode } from "../../../base/limits.ts";
 import type { KeyHash, NativeEngine } from "../../../replica/addon/engine-types.ts";
 import type { SessionId } from "../../../replica/machine/native-machine.ts";
-import { type PackedAnswer, packAnswer } from "../../../replica/machine/result.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { KeyCache } from "../../cache/key-cache.ts";
 import type { EntryWriter } from "../../format/entry.ts";
@@ -21,7 +19,6 @@ import {
   writeStepHead,
 } from "../../format/transactions.ts";
 import {
-  type AttemptId,
   attemptName,
   type CommitRequest,
   type DecideRequest,
@@ -38,7 +35,7 @@ import {
   type TransactionReply,
   UNKNOWN,
 } from "../../protocol/transaction-messages.ts";
-import { FINDING, type Finding, type Gain, uniqueViolation } from "../../protocol/unique-terms.ts";
+import type { Gain } from "../../protocol/unique-terms.ts";
 import type { TransactionPeers } from "../shard-context.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
 import type { PutGate } from "../write/put-gate.ts";
@@ -47,16 +44,15 @@ import { type Evaluation, Evaluator, type EvaluatorContext } from "./evaluation.
 import { INHERITED_RECOVERY_DELAY_MS, type Intent, Intents, RECOVERY_DELAY_MS } from "./intents.ts";
 import { KeyHold, KeyLocks } from "./key-locks.ts";
 import { type Pause, type PauseKind, Pauses } from "./pauses.ts";
+import { attemptOf, PendingRequest, replyTo, sizeOf, tooHeavy } from "./pending-request.ts";
 import { Reservations } from "./reservations.ts";
 import type { StagedKey } from "./staged-key.ts";
-import { termChangesOf } from "./staged-terms.ts";
+import { failureOfGains, markTerms, NO_GAINS } from "./staged-terms.ts";
 
 /** How often a shard with unfinished transactions checks their deadlines. */
 const CHECK_INTERVAL_MS = 100;
 /** The longest that a request queues for its keys. A `reserve` stays for as long as it is repeated. */
 const LOCK_WAIT_MS = 1_000;
-/** The longest that a request holds its keys for the check of its unique terms. */
-const TERM_CHECK_MS = 1_000;
 /** The wait after which a `reserve` is told that it is still queued. */
 const QUEUED_REPLY_MS = 200;
 /** The age at which an intent or record is stuck: the other shard is probably unavailable. */
@@ -67,11 +63,8 @@ const HANDOFF_PAUSE_MS = 2_000;
 const UNFINISHED_BYTES_MAX: number = 8 * 1024 * 1024;
 /** Bytes of the requests that wait for that. Further ones are sent back. */
 const THROTTLED_BYTES_MAX: number = 64 * 1024 * 1024;
-const KEY_PLAN_BYTES = 512;
 /** As in the eviction fence. Recovery makes the home shard trust a prepare's stamp. */
 const STAMP_LEAD_SECONDS_MAX = 60;
-
-const NO_GAINS: readonly Gain[] = [];
 
 const keyWriter = new Writer(256);
 
@@ -94,33 +87,6 @@ export interface ShardTransactionsContext extends EvaluatorContext {
   deliverHookEvents(index: number): void;
   /** Returns a key's forwarded commands to their senders, to be retried. */
   returnWaitingCommands(key: CachedKey): void;
-}
-
-/** A request from its arrival to its reply. */
-class PendingRequest {
-  readonly request: CommitRequest;
-  readonly caller: SessionId;
-  /** The name of the reservation that it uses. */
-  readonly reservation: string | undefined;
-  /** A repeated `reserve` replaces these two. */
-  since = performance.now();
-  reply: (reply: TransactionReply) => void;
-  hold: KeyHold | null = null;
-  /** Whether its operations have run, and it keeps its keys until it is proposed or refused. */
-  isStaged = false;
-  /** Whether its section may be in the log. */
-  isProposed = false;
-  /** Its share of `proposedBytes`. */
-  bytes = 0;
-
-  constructor(request: CommitRequest, caller: SessionId, reply: PendingRequest["reply"]) {
-    this.request = request;
-    this.caller = caller;
-    this.reply = reply;
-    const reservation = "keys" in request ? request.turn : undefined;
-    this.reservation =
-      reservation === undefined ? undefined : attemptName(attemptOf(caller, reservation));
-  }
 }
 
 /**
@@ -535,12 +501,7 @@ export class ShardTransactions {
     const { unique } = this.context;
     const writer = attemptName(attemptOf(pending.caller, request.request));
     pending.isStaged = true;
-    let own = NO_GAINS;
-    if (unique.isAny) {
-      const { gains, losses } = termChangesOf(unique, evaluation.keys, request.isShared === true);
-      (pending.hold as KeyHold).marks = unique.mark(writer, gains, losses);
-      own = gains;
-    }
+    const own = markTerms(unique, writer, pending.hold as KeyHold, evaluation.keys, request);
     if (request.type === "decide") {
       const gains = request.gains === undefined ? own : [...own, ...request.gains];
       this.checkTerms(pending, writer, gains, () => this.decide(pending, request, evaluation));
@@ -561,19 +522,14 @@ export class ShardTransactions {
       proceed();
       return;
     }
-    const conclude = (findings: readonly Finding[]) => {
-      const taken = gains[findings.indexOf(FINDING.taken)];
-      if (taken !== undefined)
-        this.refuse(pending, { type: "failed", answer: packAnswer(uniqueViolation(taken)) });
-      else if (findings.includes(FINDING.unreachable)) this.refuse(pending, retryFor("moved"));
-      else if (findings.includes(FINDING.contended) || epoch !== unique.epoch)
-        this.refuse(pending, retryFor("outdated"));
-      else proceed();
-    };
-    void within(unique.probe(writer, gains), TERM_CHECK_MS, undefined).then((findings) => {
-      if (this.pending.has(pending))
-        this.later(() => conclude(findings === ENDED ? [FINDING.unreachable] : findings));
-    });
+    void failureOfGains(unique, writer, gains).then((found) =>
+      this.later(() => {
+        if (!this.pending.has(pending) || pending.isProposed) return;
+        const failure = found ?? (epoch === unique.epoch ? null : retryFor("outdated"));
+        if (failure === null) proceed();
+        else this.refuse(pending, failure);
+      }),
+    );
   }
 
   /** Moves the keys of a request to its reservation, if it has one. */
@@ -839,42 +795,5 @@ export class ShardTransactions {
     for (const key of this.reservations.keysBefore(now - STUCK_MS)) stuck.add(key);
     if (stuck.size > 0) bulk.refuseWaiting();
     for (const key of stuck) returnWaitingCommands(key);
-  }
-}
-
-function attemptOf({ node, incarnation }: SessionId, request: number): AttemptId {
-  return [node, incarnation, request];
-}
-
-/** The approximate memory that a request takes while it waits. */
-function sizeOf({ keys }: KeyedRequest): number {
-  let bytes = 0;
-  for (const [, operations, draft] of keys) {
-    bytes += KEY_PLAN_BYTES + (draft?.length ?? 0);
-    for (const [, { length }] of operations) bytes += length;
-  }
-  return bytes;
-}
-
-function tooHeavy(bytesMax: number): TransactionReply {
-  const message =
-    `the current values of the transaction's keys take more than ${bytesMax} bytes of memory. ` +
-    "Split it into smaller transactions, or raise the members' memory option";
-  return { type: "rejected", code: "TRANSACTION_TOO_LARGE", message };
-}
-
-/** The reply to a decision that did not commit with this entry. */
-function replyTo(verdict: Verdict, failure: TransactionReply): TransactionReply {
-  switch (verdict.verdict) {
-    case "committed":
-      return { type: "done", results: verdict.content as PackedAnswer[] };
-    case "refused":
-      return failure;
-    case "badStamp":
-      return { type: "badStamp", current: verdict.current };
-    case "notOwner":
-      return ELSEWHERE;
-    default:
-      return UNKNOWN;
   }
 }

@@ -562,6 +562,8 @@ export class KeyQueues {
         this.checks.ended(key);
         discardBatch(key, refusal);
       }
+      // Proposing a bisected batch, which is empty, would undo the bisection.
+      if (key.first === null) return this.runAgain(key);
       if (this.sessions.isFull) this.flush();
       for (const call of callsWithCaller(key.batch)) this.sessions.add(call);
       this.open.push(key);
