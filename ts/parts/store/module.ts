@@ -1,6 +1,8 @@
 /** The store's commands and queries. */
+
 import { isDeepStrictEqual, types } from "node:util";
 import { checkKeySize } from "../../base/codec/store-key.ts";
+import { withoutStack } from "../../base/errors.ts";
 import { checkDuration, invalidOption, isPlainObject } from "../../base/validation.ts";
 import {
   type CommandContext,
@@ -89,7 +91,7 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
       case "increment": {
         const total = add(current, command.amount);
         if (total < (command.min ?? total) || total > (command.max ?? total)) {
-          throw new Error(`${CHECK_FAILED}: the total would be out of bounds`);
+          throw failedCheck("the total would be out of bounds");
         }
         return write(total, total, exists ? undefined : command.ttl, context);
       }
@@ -98,7 +100,7 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
         return write(exists, current, command.ttl, context);
       case "check":
         if (!isEqual(current, command.expected)) {
-          throw new Error(`${CHECK_FAILED}: the key does not have the expected value`);
+          throw failedCheck("the key does not have the expected value");
         }
         context.unchanged = true;
         return write(true, current, undefined, context);
@@ -110,6 +112,11 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
     throw unknownRequest("query", '"get" or "ttl"');
   },
 };
+
+/** An ordinary outcome, whose stack trace would cost more than the command. */
+function failedCheck(reason: string): Error {
+  return withoutStack(() => new Error(`${CHECK_FAILED}: ${reason}`));
+}
 
 function putOf(command: StoreCommand): Put | undefined {
   switch (command.type) {

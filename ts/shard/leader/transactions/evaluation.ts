@@ -1,6 +1,6 @@
 /** Evaluates a transaction's request on its held keys. */
 import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
-import { decodeValue, encodeValue } from "../../../base/codec/value.ts";
+import { comparableText, decodeValue, encodeValue } from "../../../base/codec/value.ts";
 import { TRANSACTION_BYTES_MAX } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
 import {
@@ -77,7 +77,7 @@ export class Evaluation {
     const answer = packAnswer(result);
     this.bytes += estimateResultBytes(result);
     if (!isRefusal(answer)) return answer;
-    const text = JSON.stringify(answer);
+    const text = comparableText(answer);
     this.refusals ??= new Map();
     const known = this.refusals.get(text);
     if (known !== undefined) return known;
