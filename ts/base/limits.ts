@@ -263,8 +263,11 @@ export const TRANSACTION_BYTES_MAX: number = 4 * 1024 * 1024;
 export const LIST_ENTRIES_MAX = 1_000;
 /** The keys and answers that the shards send for such a page, unless its first entry is larger. */
 export const LIST_BYTES_MAX: number = 16 * 1024 * 1024;
-/** An ordered key is at most nine times as long as its key, as for an array of small numbers. */
-export const ORDERED_KEY_BYTES_MAX: number = 9 * KEY_BYTES_MAX;
+/**
+ * An ordered key is at most nine times as long as its key, as for an array of small numbers. The
+ * terms that precede it in a declared index are shorter than one more key.
+ */
+export const ORDERED_KEY_BYTES_MAX: number = 10 * KEY_BYTES_MAX;
 
 /** Without a renewal, the signal of a lease aborts after this fraction of it, leaving time to stop. */
 export const LEASE_SAFE_RATIO = 0.75;

@@ -74,6 +74,16 @@ it("a bulk command with a prefix is refused while a leader could ignore the pref
   expect(await counts.commandOnAllKeys("add")).toBe(1);
 });
 
+it("an index is refused while a member could not keep it", async () => {
+  const { member, seeds } = await startMembers(1);
+  await joinAsOlder(seeds[0]!);
+  for (const { kv } of [member, await newClient(seeds)]) {
+    const opening = openStore({ kv, indexes: { name: ["name"] } });
+    await expect(opening).rejects.toMatchObject({ code: "UPGRADE_REQUIRED" });
+  }
+  expect(await member.kv.listIndexes("store")).toEqual([]);
+});
+
 it("an application starts during a rolling upgrade", async () => {
   const { member, seeds } = await startMembers(1);
   await joinAsOlder(seeds[0]!);

@@ -582,12 +582,17 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return runQueryWithExpiry(keyspace, module, this, found, argument, null, context);
   }
 
-  answerListedFromCache(sought: LookupKey, argument: unknown): unknown {
+  answerListedFromCache(
+    sought: LookupKey,
+    argument: unknown,
+    isSelected?: (value: unknown) => boolean,
+  ): unknown {
     if (!this.owns(sought.hash)) return beingMoved();
     const key = this.lookUp(sought, true) as CachedKey | undefined;
     const found = key && this.unexpired(key);
     if (key === undefined || found === undefined) return this.isClosed ? beingMoved() : ABSENT;
     if (found instanceof Refusal) return found;
+    if (isSelected?.(found.value) === false) return ABSENT;
     if (argument === undefined) return undefined;
     return runTracked(this.engine, key, () => this.answerListed(found, argument));
   }

@@ -1,10 +1,11 @@
 /** Reading declared indexes, and every kind of write that they have to follow. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { defineModel, openStore } from "../../../../ts/index.ts";
 import { range } from "../listing/support.ts";
+import { coreOf } from "../support/internals.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
-import { fillRanked, keysIn, openIndexed } from "./support.ts";
+import { fillRanked, INDEXES, keysIn, openIndexed } from "./support.ts";
 
 it("selects by prefix and range, in both directions and in pages", async () => {
   const map = await openIndexed(await openNode(QUICK));
@@ -109,6 +110,29 @@ it("follows commands, transactions, alarms, expiry, bulk commands and clear", as
   expect(await index.count()).toBe(6);
   await tickets.clear();
   expect(await index.list()).toEqual({ entries: [] });
+});
+
+it("omits a chunked value whose terms change between reading the page and reading the value", async () => {
+  const node = await openNode(QUICK);
+  const map = await openIndexed(node, INDEXES, { maxShards: 1 });
+  const notes = new Map(range(0, 5_000).map((at) => [at, at]));
+  await map.command(1, { set: { tenant: "acme", owner: "ada", notes } });
+  const listShard = vi.spyOn(coreOf(node).engine, "listShard");
+  const list = () => map.index("owner").list({ prefix: ["acme"], query: "get" });
+  expect((await list()).entries).toMatchObject([{ key: 1, value: { tenant: "acme" } }]);
+
+  await map.command(1, { set: { tenant: "other", owner: "ada", notes } });
+  listShard.mockReturnValueOnce(listShard.mock.results[0]!.value);
+  expect(await list()).toEqual({ entries: [] });
+});
+
+it("pages through the longest keys with the longest terms", async () => {
+  const map = await openIndexed(await openNode(QUICK));
+  const set = { tenant: "t".repeat(2_048), owner: "o".repeat(2_048) };
+  const keys = [1, 2].map((number) => Array(65_531).fill(number));
+  for (const key of keys) await map.command(key, { set });
+  const { cursor } = await map.index("owner").list({ limit: 1 });
+  expect((await map.index("owner").list({ cursor })).entries).toEqual([{ key: keys[1] }]);
 });
 
 it("indexes a store's puts, and rejects a field that cannot be a term", async () => {

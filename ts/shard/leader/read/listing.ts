@@ -6,6 +6,8 @@ import {
   Reader,
   readKey,
 } from "../../../base/codec/index.ts";
+import type { IndexSet } from "../../../base/indexes/definition.ts";
+import { InvalidTerm, TermReader } from "../../../base/indexes/terms.ts";
 import {
   HASH_END,
   LIST_BYTES_MAX,
@@ -46,6 +48,7 @@ export interface ListedShard {
     /** See `IndexBuilder.indexedBelow`. */
     indexedBelow(index: number | undefined): number | null;
     readonly loggedVersion: number;
+    readonly declared: IndexSet;
   };
   /** Reads a page without the keys that have expired at `now`; see `ScanExpiry`. */
   scanAt<Page>(
@@ -56,10 +59,14 @@ export interface ListedShard {
   /** Runs the module's query without calling the hook or renewing a TTL. */
   answerListed(found: CommittedKey, argument: unknown): unknown;
   /**
-   * Like `answerListed`, through the key cache. Returns `ABSENT` for a key that does not exist, and
-   * runs no query for the argument `undefined`.
+   * Like `answerListed`, through the key cache. Returns `ABSENT` for a key that does not exist or
+   * whose value `isSelected` rejects, and runs no query for the argument `undefined`.
    */
-  answerListedFromCache(sought: LookupKey, argument: unknown): unknown;
+  answerListedFromCache(
+    sought: LookupKey,
+    argument: unknown,
+    isSelected?: (value: unknown) => boolean,
+  ): unknown;
 }
 
 /** A listed key has been deleted or has expired. */
@@ -188,7 +195,7 @@ function replyOf(
   let bytes = 0;
   for (const found of keys) {
     const { key, ordered, encoded } = found;
-    const answer = answerOf(shard, engine, found, read.query, now);
+    const answer = answerOf(shard, engine, found, read, now);
     if (answer === ABSENT) continue;
     if (answer instanceof Refusal && answer.code !== "QUERY_FAILED") return answer;
     const isPlain = answer instanceof Refusal || isPrimitive(answer);
@@ -214,7 +221,7 @@ function answerOf(
   shard: ListedShard,
   engine: Engine,
   found: FoundKey,
-  query: unknown,
+  { query, index }: ListRead,
   now: number,
 ): unknown {
   const { key, record } = found;
@@ -223,8 +230,24 @@ function answerOf(
   // The engine knows only the time of an alarm, which may hide an expiry or go on to postpone it.
   const hasDueAlarm = due >= ALARM && due - ALARM <= now;
   if (query === undefined && !hasDueAlarm) return undefined;
-  if (isChunked || hasDueAlarm)
-    return shard.answerListedFromCache({ ...found, identity: keyIdentity(key) }, query);
+  if (isChunked || hasDueAlarm) {
+    const sought = { ...found, identity: keyIdentity(key) };
+    return shard.answerListedFromCache(sought, query, (it) => hasTerms(shard, index, found, it));
+  }
   const { value, size, ends } = committedOf(engine, shard.group, found, record);
   return shard.answerListed({ key, value, size, ends }, query);
+}
+
+/** A cached value may be of another moment than the page, and then belong elsewhere in the index. */
+function hasTerms(
+  { indexBuilder }: ListedShard,
+  number: number | undefined,
+  { key, ordered }: FoundKey,
+  value: unknown,
+): boolean {
+  const index = indexBuilder.declared.indexes.find((it) => it.number === number);
+  if (index === undefined) return true;
+  const terms = new TermReader(index).encode(value);
+  if (terms instanceof InvalidTerm) return ordered.startsWith("\xfe");
+  return terms !== undefined && terms + orderedKey(key) === ordered;
 }
