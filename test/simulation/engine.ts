@@ -415,7 +415,7 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
   allowReadLeases(): void {}
 
   /** This engine passes all puts to the host. */
-  allowPuts(): number {
+  allowPuts(_group: number, _isAllowed: boolean): number {
     return 0;
   }
 

@@ -142,11 +142,12 @@ export class NativeForwarder implements Forwarder {
     }
   }
 
-  private settle(flight: InFlightEntry, { outcome, results }: RunResult): void {
+  private settle(flight: InFlightEntry, { outcome, results, putAnswers }: RunResult): void {
     if (flight.isOver || !this.engine.isRunning) return;
     flight.isOver = true;
     this.inFlight--;
     if (outcome !== "done") this.refuse(flight.records, outcome === "unknown");
+    else if (putAnswers !== undefined) this.engine.push(putAnswers);
     else if (results.length > 0) this.engine.pushResults(this.group, results);
     this.scheduleSend();
   }

@@ -5,6 +5,7 @@
  * RAFT_KV_SEEDS is the number of seeds and RAFT_KV_SEED the first. RAFT_KV_WAY selects one mode:
  * "kept" (all workloads), "turnover" (nodes join and leave in waves),
  * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries),
+ * "puts" (puts beside commands and transactions),
  * "transactions" (transactions as the only background task), "indexes" (races for the terms of a
  * unique index) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
  */
@@ -12,6 +13,7 @@
 import { afterAll, expect, test } from "vitest";
 import { SEED } from "../../scripts/seed.mjs";
 import { STALL_MS_MAX } from "./invariants/progress.ts";
+import { simulatePuts } from "./puts/puts.ts";
 import { simulate } from "./simulation.ts";
 import { simulateChurn } from "./turnover/churn.ts";
 import { simulateEviction } from "./turnover/eviction.ts";
@@ -97,6 +99,13 @@ test.each(isWanted("eviction") ? seeds : [])(
   "all invariants hold for seed %i, mode eviction",
   async (seed) => {
     expect(await simulateEviction(seed)).toBeGreaterThan(0);
+  },
+);
+
+test.each(isWanted("puts") ? seeds : [])(
+  "all invariants hold for seed %i, mode puts",
+  async (seed) => {
+    expect(await simulatePuts(seed)).toBeGreaterThan(0);
   },
 );
 

@@ -46,9 +46,11 @@ export class World {
   private nextTicket = 0;
   /** The number of nodes created so far. */
   private nodes = 0;
+  private readonly Engine: typeof SimulatedEngine;
 
-  constructor(time: VirtualTime) {
+  constructor(time: VirtualTime, Engine = SimulatedEngine) {
     this.time = time;
+    this.Engine = Engine;
   }
 
   /** Appends an event to the trace. */
@@ -86,7 +88,7 @@ export class World {
       const known = this.disks.get(dataDir);
       const disk: Disk = known ?? this.newDisk();
       if (dataDir !== ":memory:") this.disks.set(dataDir, disk);
-      const engine = new SimulatedEngine(this, disk, owner, onEvents);
+      const engine = new this.Engine(this, disk, owner, onEvents);
       this.engines.set(disk.node, engine);
       return engine;
     };
