@@ -2,6 +2,7 @@
 import { inspect } from "node:util";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { Writer, writeKey } from "../../../../ts/base/codec/index.ts";
+import { SHORT_TEXT, TAG } from "../../../../ts/base/codec/tags.ts";
 import { encodeValue } from "../../../../ts/base/codec/value.ts";
 import { OWN_CALL } from "../../../../ts/calls/call.ts";
 import { READ_CALL, READ_KIND } from "../../../../ts/calls/read/read-rpc.ts";
@@ -9,8 +10,10 @@ import { FOR_HOSTS, groupRoute, setRecordHash } from "../../../../ts/calls/write
 import { peerTlsConfig } from "../../../../ts/cluster/membership/peer-security.ts";
 import { FLEET_GROUP } from "../../../../ts/cluster/placement/state.ts";
 import { resolveNodeOptions } from "../../../../ts/config/options/node-options.ts";
+import { openStore } from "../../../../ts/index.ts";
 import { Core } from "../../../../ts/node/core/core.ts";
 import { openEngine } from "../../../../ts/replica/addon/engine.ts";
+import { RECORD } from "../../../../ts/replica/addon/frames.ts";
 import { shardCommand, shardRead } from "../../../../ts/shard/protocol/requests.ts";
 import { startCluster } from "../support/cluster.ts";
 import { expectCode } from "../support/errors.ts";
@@ -151,6 +154,43 @@ it("a client's command is refused unless it carries the hash of its key", async 
   await expect(sendWith(hash, (fingerprint ^ 1) >>> 0, 1_000)).rejects.toThrow();
   expect(await sendWith(hash, fingerprint, TIMEOUT_MS)).toBe(1);
   expect(await node.kv.command("counts", "key", "add")).toBe(2);
+});
+
+it("a client's command is refused unless its key is in the canonical encoding", async () => {
+  const { node, member, client } = await start();
+  const store = await openStore({ kv: node.kv });
+  await store.set("first", 0);
+  const { group } = [...member.host.all()].find(({ name }) => name === "store_0")!;
+  const address = (await node.fleet.admin.nodes())[0]!.address!;
+  await client.engine.setRemoteMembers(group, [{ node: member.nodeId, address }]);
+  const submit = client.engine.submit.bind(client.engine);
+  /** Writes a key of four bytes, and sends `key` in its place. */
+  const sendWith = (key: number[], timeout: number) => {
+    const { hash, fingerprint } = member.engine.hashKey(2, Uint8Array.from(key))!;
+    vi.spyOn(client.engine, "submit").mockImplementation((original, length, base) => {
+      const frame = Uint8Array.from(original.subarray(0, length));
+      frame.set(key, RECORD.headerBytes);
+      setRecordHash(frame, hash, fingerprint);
+      return submit(frame, length, base);
+    });
+    const call = { ...OWN_CALL, timeout, retry: 0 };
+    const [command, put] = [
+      { type: "set", value: 1 },
+      { value: 1, ifAbsent: false, ttl: undefined },
+    ];
+    return client.client.command(groupRoute(group), "key", command, call, undefined, put);
+  };
+  const malformed = [
+    [TAG.object, 1, 2, 3],
+    [SHORT_TEXT | 9, 97, 98, 99],
+    [SHORT_TEXT | 2, 97, 98, 99],
+    [TAG.latin1, 2, 97, 98],
+  ];
+  for (const key of malformed) await expect(sendWith(key, 300)).rejects.toThrow();
+  expect(await sendWith([TAG.array, 2, 1, 2], TIMEOUT_MS)).toBe(true);
+  const keys: unknown[] = [];
+  for await (const key of store.keys()) keys.push(key);
+  expect(keys.map(String).sort()).toEqual(["1,2", "first"]);
 });
 
 it("a query cannot make the leader cache a key under another hash", async () => {
