@@ -35,7 +35,7 @@ import { resting } from "./workloads/resting.ts";
 import { rolling } from "./workloads/rolling.ts";
 import { sellOut } from "./workloads/sell-out.ts";
 import { sessions } from "./workloads/sessions.ts";
-import { shardSize } from "./workloads/shard-size.ts";
+import { largestShard, shardSize } from "./workloads/shard-size.ts";
 import { shards } from "./workloads/shards.ts";
 import { split } from "./workloads/split.ts";
 import { splits } from "./workloads/splits.ts";
@@ -49,7 +49,7 @@ import { watching } from "./workloads/watching.ts";
 export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing, spreading],
-  ...[shardSize, ids],
+  ...[shardSize, largestShard, ids],
   ...[orderedFilling, listing, prefixes],
   ...[
     store,
