@@ -197,15 +197,18 @@ function asValueDefinition({ commands, queries, callbacks, settings }: Definitio
       "defineModel needs initial, a function that returns a new key's value, such as () => ({ count: 0 }).";
     throw new RaftKVError("INVALID_MODULE", message);
   }
-  // Without the copy, commands would change any default object that `initial` shares between keys.
-  const create = (key: unknown) => copyValue(checkObject("initial", initial(key)));
   const current = (stored: unknown) =>
     upgrade === undefined ? stored : checkObject("upgrade", upgrade(stored));
+  // Without the copy, commands would change any default object that is shared between keys.
+  const toChange = (stored: unknown, key: unknown) => {
+    const value = stored === undefined ? checkObject("initial", initial(key)) : current(stored);
+    return value === stored ? value : copyValue(value);
+  };
   const asCommand =
     (run: AnyFunction): AnyFunction =>
     (stored, _size, key, arg, outer) => {
       const exists = stored !== undefined;
-      const value = exists ? current(stored) : create(key);
+      const value = toChange(stored, key);
       const context = new Context(outer as CommandContext, key, exists, true);
       const result = run(value, arg, context);
       return [result, 1, context.isDeleted ? undefined : value, 1];

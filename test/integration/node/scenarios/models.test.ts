@@ -149,6 +149,21 @@ it("upgrade converts a value for every function, and a command stores the result
   expect(await users.at("ada").emails()).toEqual(["ada@example.com"]);
 });
 
+it("keys do not share the defaults that upgrade adds", async () => {
+  const defaults = { emails: ["default"] };
+  const Defaulted = defineModel({
+    initial: (_id: string): User => defaults,
+    upgrade: (user: Old | User) => ("emails" in user ? user : { ...defaults, ...user }),
+    commands: { add: (user, email: string) => user.emails.push(email) },
+  });
+  const { kv } = await openNode();
+  const old = await kv.openKeyspace("users", OldUser);
+  await Promise.all(["ada", "bob"].map((id) => old.at(id).create()));
+  const users = await kv.openKeyspace("users", Defaulted);
+  expect([await users.at("ada").add("a"), await users.at("bob").add("b")]).toEqual([2, 2]);
+  expect(defaults).toEqual({ emails: ["default"] });
+});
+
 it("a value that is no object fails the call with the function's name", async () => {
   const { kv } = await openNode();
   const commands = { touch() {} };
