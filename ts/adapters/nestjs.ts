@@ -6,7 +6,14 @@ import type {
   OnApplicationShutdown,
 } from "@nestjs/common";
 import { checkOptions, invalidOption } from "../base/validation.ts";
-import type { KeyRefusal, LeaderHook, Policy, RaftOptions, ValuePerKey } from "../index.ts";
+import type {
+  HookOrOptions,
+  KeyRefusal,
+  LeaderHook,
+  Policy,
+  RaftOptions,
+  ValuePerKey,
+} from "../index.ts";
 import {
   type ServiceNode,
   type ServiceNodeOptions,
@@ -105,22 +112,23 @@ export class RaftKvModule {
    *
    * @param name - The keyspace's name.
    * @param module - Its command and query functions.
-   * @param hook - Its leader hook, or `null`.
-   * @param policy - When its shards split and merge. Default: `SplitMergePolicy.automatic`.
-   * @param raftOptions - Its replication settings.
+   * @param options - Its options. In the positional form, only its hook or `null`.
+   * @param policy - In the positional form, when its shards split and merge.
+   * @param raftOptions - In the positional form, the remaining options.
    * @returns A module that provides the keyspace under `keyspaceToken(name)`.
    */
   static forFeature<Value, K, Command, Ret, Query, QueryRet>(
     name: string,
     module: ValuePerKey<Value, K, Command, Ret, Query, QueryRet> & KeyRefusal<K>,
-    hook?: LeaderHook<Value, K, Command, Ret, Query, QueryRet> | null,
+    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>>,
     policy?: Policy,
     raftOptions?: RaftOptions,
   ): DynamicModule {
     const keyspace: FactoryProvider = {
       provide: keyspaceToken(name),
       inject: [RaftKvNode],
-      useFactory: ({ kv }: RaftKvNode) => kv.openKeyspace(name, module, hook, policy, raftOptions),
+      useFactory: ({ kv }: RaftKvNode) =>
+        kv.openKeyspace(name, module, options, policy, raftOptions),
     };
     return { module: RaftKvModule, providers: [keyspace], exports: [keyspace] };
   }
