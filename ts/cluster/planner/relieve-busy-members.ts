@@ -17,6 +17,11 @@ import { gainsFromSplit, obstacleToLoadSplit } from "./split-thresholds.ts";
 
 /** The most of that gap that may move, so that the two do not swap roles. */
 const GAP_SHARE_MAX = 0.7;
+/**
+ * A split for a busy engine thread needs another member that is at most this share as busy. Every
+ * replica applies every put, at about 0.6 of the leader's cost, and a split doubles the rounds.
+ */
+const ENGINE_SPLIT_SHARE_MAX = 0.5;
 
 /** Relieves the busiest member that can be relieved: moves leaders, or first splits a shard. */
 export function relief({ members, shards }: ClusterLoad, isHeld: IsHeld): Action[] {
@@ -49,7 +54,9 @@ function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsH
   }
   const why = `the ${from.thread} of ${from.name} was ${percent(from.busy)} busy, and ${to.name} only ${percent(to.busy)}`;
   const large = shards.find((shard) => !fits(shard.cpu) && gainsFromSplit(shard));
-  if (large !== undefined && moved < gap / 4) {
+  const isLoadReplicated =
+    from.thread === "engine thread" && to.busy > from.busy * ENGINE_SPLIT_SHARE_MAX;
+  if (large !== undefined && moved < gap / 4 && !isLoadReplicated) {
     const reason = `${why}; the shard took ${percent(large.cpu)} of a thread`;
     return [{ kind: "split", shard: large, reason }];
   }

@@ -130,6 +130,16 @@ describe("CPU time", () => {
     expect(cluster.leaders()).toHaveLength(1);
   });
 
+  test.each([
+    ["does not split for puts, which keep followers busy too", 0.58, false],
+    ["splits for reads, which do not", 0.1, true],
+  ])("a busy engine thread %s", async (_, followers, splits) => {
+    const cluster = clusterWith({ engine: 1 });
+    for (const [id, node] of cluster.nodes)
+      node.application = id === cluster.leaderOf("k_0") ? 0 : followers;
+    expect((await cluster.run(A_WHILE)).includes("split")).toBe(splits);
+  });
+
   test("members with a quota of a third of a core relieve each other", async () => {
     const cluster = clusterWith({ module: 0.6 });
     for (const node of cluster.nodes.values()) node.capacity = 1 / 3;
