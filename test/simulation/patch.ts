@@ -31,11 +31,7 @@ export function patch(owner: object, name: string, patched: (real: never) => unk
 }
 
 /** Like `patch`, for a getter. */
-export function patchGetter(
-  owner: object,
-  name: string,
-  get: (this: never) => unknown,
-): () => void {
+function patchGetter(owner: object, name: string, get: (this: never) => unknown): () => void {
   const real = Object.getOwnPropertyDescriptor(owner, name);
   if (real === undefined) throw new Error(`cannot patch ${name}: no such member`);
   Object.defineProperty(owner, name, { get });

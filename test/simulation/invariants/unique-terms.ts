@@ -50,6 +50,11 @@ export class UniqueTermsChecker {
     });
   }
 
+  /** The groups that the keyspace has had. */
+  get groups(): number[] {
+    return [...this.shards].flatMap(([group, shard]) => (shard === null ? [] : [group]));
+  }
+
   /** Records a series whose write at this position has failed without effect. */
   notApplied(series: string, at: number): void {
     this.refused.add(`${series}/${at}`);

@@ -1,6 +1,7 @@
 /** Keys that compete for a few emails by every kind of write, while their shards split and merge. */
 import { isDeepStrictEqual } from "node:util";
 import { defineModel, RaftKVError } from "../../../ts/index.ts";
+import { NativeShard } from "../../../ts/shard/leader/native-shard.ts";
 import { type Person, UniqueTermsChecker } from "../invariants/unique-terms.ts";
 import type { Owner } from "../virtual-time.ts";
 import type { World } from "../world.ts";
@@ -12,6 +13,8 @@ const KEYSPACE = "people";
 const POLICY = { minShards: 2, maxShards: 5, maxKeysPerShard: 1_000 };
 const KEYS = Array.from({ length: 12 }, (_, at) => `person-${at}`);
 const EMAILS = Array.from({ length: 6 }, (_, at) => `${at}@example.com`);
+/** The time over which a race's calls and faults are spread. */
+const RACE_MS = 60;
 const TEAMS = 3;
 const WRITES_KEPT = 12;
 const INDEXES = { email: { fields: ["email"], unique: true }, team: ["team"] } as const;
@@ -73,10 +76,12 @@ export class UniqueIndexTasks {
   all(): Task[] {
     const claim = this.task("claim", 40, (people) => this.claim(people, this.key(), this.email()));
     const free = this.task("free", 30, (people) => this.free(people));
+    const race = this.task("race", 50, (people) => this.race(people, this.freshEmail()));
     return [
       ...[claim, claim, free, free],
       this.task("add the index", 20, (people, site) => this.addIndexes(people, site)),
-      this.task("race", 100, (people) => this.race(people)),
+      ...[race, race],
+      this.task("race under a fault", 50, (people, site) => this.raceUnderFault(people, site)),
       this.task("series", 100, (people) => this.pipeline(people)),
       this.task("claim together", 60, (_, site) => this.claimTogether(site)),
       this.task("swap", 60, (_, site) => this.swap(site)),
@@ -175,8 +180,42 @@ export class UniqueIndexTasks {
     return people.command(this.key(), { set: this.write(undefined) });
   }
 
-  private race(people: PeopleKeyspace): Promise<void> {
-    const email = this.email();
+  private freshEmail(): string {
+    return `fresh-${this.series++}@example.com`;
+  }
+
+  /** A transaction and some commands race, while a leader loses its marks. */
+  private async raceUnderFault(people: PeopleKeyspace, site: TaskProcess): Promise<void> {
+    if (!this.checker.isUnique) return;
+    const email = this.freshEmail();
+    const operation = site.kv
+      .atomic()
+      .command(KEYSPACE, this.key(), { set: this.write(undefined) });
+    operation.command(KEYSPACE, this.key(), { set: this.write(email) });
+    const later = async (action: () => unknown) => {
+      await this.tasks.sleep(site, RACE_MS);
+      await action();
+    };
+    const rival = () => this.race(people, email);
+    const fault = () => this.loseMarks(site);
+    await allSettled([operation.commit(), ...[rival, rival, fault, fault].map(later)]);
+  }
+
+  /** Deposes a leader, or makes those of this process abandon their proposals. */
+  private loseMarks({ lifecycle }: TaskProcess): void {
+    const { chance, isRunning } = this.tasks;
+    if (!isRunning) return;
+    if (chance.chance(0.5)) {
+      this.world.groups.get(chance.pick(this.checker.groups) ?? -1)?.depose(true);
+      return;
+    }
+    for (const { machine, leading } of lifecycle.activeCore()?.host.all() ?? []) {
+      if (leading && machine instanceof NativeShard && machine.keyspace === KEYSPACE)
+        machine.giveUp(new Error("injected"));
+    }
+  }
+
+  private race(people: PeopleKeyspace, email: string): Promise<void> {
     return allSettled(Array.from({ length: 4 }, () => this.claim(people, this.key(), email)));
   }
 

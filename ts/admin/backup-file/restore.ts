@@ -11,6 +11,8 @@ import { readChunks, verifyBackup } from "./reader.ts";
 import { sendChunks } from "./send-chunks.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
 
+const TERMS_MOVED =
+  "If terms have moved between keys since the backup, remove the index with dropIndex first: the restore adds the backup's indexes again, and checks them at its end";
 const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks wait until you run the restore again, or ${ABANDON_ADVICE}`;
 
 /**
@@ -82,7 +84,8 @@ export async function restoreBackup(
     if (!isBegun) throw error;
     // Even if this chunk was not applied, others may have been.
     const { code, keyspace, index, action } = error;
-    const message = `${error.message.replace(/\.$/, "")}. ${STILL_HELD}`;
+    const advice = code === "UNIQUE_VIOLATION" ? `${TERMS_MOVED}. ${STILL_HELD}` : STILL_HELD;
+    const message = `${error.message.replace(/\.$/, "")}. ${advice}`;
     throw new RaftKVError(code, message, {
       cause: error,
       keyspace,

@@ -504,11 +504,12 @@ export class Core implements NodeContext, HostListener {
     this.feed?.close();
     const lastReport = this.reporter?.close();
     this.groups.close(closed);
-    this.calls.close(closed);
     this.cluster.close(closed);
     this.client.refuseNew(closed);
     this.reads.waits.wakeAll();
     await this.host.finish(() => this.client.inFlight);
+    // Not earlier: commands that give a key a unique term ask other nodes before they finish.
+    this.calls.close(closed);
     if (lastReport !== undefined) await lastReport;
     try {
       // Requests in flight complete while the engine closes.

@@ -545,7 +545,11 @@ export class Leadership {
 
   /** Resolves once all local commands and the hook delivery mark are in the log. */
   async finish(): Promise<void> {
-    const hasOwn = ({ waiting }: CachedKey) => waiting.some(({ ticket }) => ticket === null);
+    const { checks } = this.queues;
+    const isOwn = ({ ticket }: Call) => ticket === null;
+    const isHeldBack = (key: CachedKey) => checks.needsCheck(key) || checks.checking.has(key);
+    const hasOwn = (key: CachedKey) =>
+      key.waiting.some(isOwn) || (isHeldBack(key) && key.batch.some(isOwn));
     while (this.queues.busy().some(hasOwn)) {
       await new Promise<void>((resolve) => {
         this.onFlushed = resolve;

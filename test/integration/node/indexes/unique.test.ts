@@ -3,11 +3,13 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { TransactionRouter } from "../../../../ts/calls/transactions/router.ts";
 import { defineModel, openStore, type RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
+import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { UniqueTerms } from "../../../../ts/shard/leader/unique/unique-terms.ts";
 import { FINDING } from "../../../../ts/shard/protocol/unique-terms.ts";
 import { createTestCluster, type TestCluster } from "../../../../ts/tools/testing/index.ts";
 import { newClient, startMembers } from "../../clients/members.ts";
 import { FOUR_SHARDS, range } from "../listing/support.ts";
+import { coreOf } from "../support/internals.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
@@ -352,6 +354,21 @@ it("fails a write in time while a shard does not answer, and serves the key agai
   expect(await users.at("ada").set("ada@")).toBe(1);
 });
 
+it("lets no key gain a term during a backup's cut", async () => {
+  const node = await openNode();
+  const users = await openUsers(node);
+  const shards = [...coreOf(node).host.all()].flatMap(({ machine }) =>
+    machine instanceof NativeShard && machine.keyspace === "users" ? [machine] : [],
+  );
+  const pauses = shards.map(({ transactions }) => transactions.pause(HOUR_MS));
+  using probes = vi.spyOn(UniqueTerms.prototype, "probe");
+  const gaining = users.command("ada", { set: "ada@" }, PATIENT);
+  await eventually("a repeated check", () => probes.mock.calls.length > 2);
+  expect(await users.at("ada").get()).toBeUndefined();
+  for (const pause of pauses) pause.release();
+  expect(await gaining).toBe(1);
+});
+
 it("restores a unique index, and refuses to restore a taken term", async () => {
   const directory = join(scratchDirectory(), "backup");
   const source = await openNode();
@@ -372,4 +389,41 @@ it("restores a unique index, and refuses to restore a taken term", async () => {
     index: "email",
   });
   expect(await saved.get(7)).toBeUndefined();
+});
+
+it("restores over keys that have traded terms, once the index is dropped", async () => {
+  const directory = join(scratchDirectory(), "backup");
+  const node = await openNode();
+  const store = await openAccounts(node);
+  const assign = (shift: number) => {
+    const operation = store.atomic();
+    for (const at of range(0, 20)) operation.set(at, { email: `${(at + shift) % 20}@` });
+    return operation.commit();
+  };
+  await assign(0);
+  await node.fleet.admin.backup(directory);
+  await assign(1);
+  const restore = () => node.fleet.admin.restore(directory, { overwrite: true });
+  await expect(restore()).rejects.toThrow(/unique index email .* dropIndex/);
+  await node.kv.dropIndex("accounts", "email");
+  await restore();
+  expect((await store.index("email").get("7@"))?.key).toBe(7);
+  await expect(store.set("copy", { email: "7@" })).rejects.toMatchObject(VIOLATION);
+});
+
+it("finishes a command that is being checked when its node closes", async () => {
+  const dataDir = scratchDirectory();
+  const node = await openNode({ dataDir });
+  const users = await openUsers(node);
+  await users.at("ada").set("first@");
+  const { probe } = TransactionRouter.prototype;
+  let closing: Promise<void> | undefined;
+  using probes = vi.spyOn(TransactionRouter.prototype, "probe");
+  probes.mockImplementation(async function (this: TransactionRouter, writer, gains) {
+    closing ??= node.close();
+    await new Promise(setImmediate);
+    return probe.call(this, writer, gains);
+  });
+  expect(await users.at("ada").set("ada@")).toBe(2);
+  await closing;
 });
