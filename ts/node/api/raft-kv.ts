@@ -218,12 +218,13 @@ export class RaftKVFunctions {
   }
 
   /**
-   * Binds a module to a keyspace without creating it. Rebinding works as in `openKeyspace`.
+   * Binds a module to a keyspace without creating it. Rebinding works as in `openKeyspace`. So do
+   * indexes if the keyspace exists and `init` has finished; otherwise the call that opens it adds them.
    *
    * @param name - The keyspace, which need not exist yet.
    * @param module - The commands and queries on one key's value.
-   * @param options - As for `openKeyspace`, but only `hook`, `expiry` and `localReads` apply. In the
-   *   positional form, only the hook or `null`.
+   * @param options - As for `openKeyspace`, but only `hook`, `expiry`, `localReads` and `indexes`
+   *   apply. In the positional form, only the hook or `null`.
    * @param raftOptions - In the positional form, the remaining options.
    * @returns A typed handle to the keyspace.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE` or `INVALID_OPTION`.
@@ -239,9 +240,9 @@ export class RaftKVFunctions {
     checkModule(module, hook);
     checkPolicy(policy);
     checkRaftOptions(own);
-    declaredIndexes(module, own);
+    const indexes = declaredIndexes(module, own);
+    const { endpoint } = this;
     await inTurn(async () => {
-      const { endpoint } = this;
       if (endpoint.isClient) {
         const remote = endpoint.remote();
         checkClientBinding(name, hook, own);
@@ -252,6 +253,9 @@ export class RaftKVFunctions {
         await (await endpoint.service()).syncIfRemoved(name);
       await this.bind(name, module, hook, own);
     });
+    const isReady = () => endpoint.isClient || endpoint.keyspaces().isInitialized;
+    if (indexes.length > 0 && endpoint.isRegistered(name) && isReady())
+      await (await endpoint.access()).indexes.declare(name, indexes);
     return this.handle(name, module);
   }
 

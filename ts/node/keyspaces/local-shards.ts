@@ -17,6 +17,8 @@ import type { RestoreHolds } from "./restore-holds.ts";
 /** The settings of a shard's group. Stored in the fleet, so field names must not change. */
 export interface ShardSettings {
   readonly keyspace: string;
+  /** Tells the keyspace from others that have had its name. Groups from before 0.5.0 lack it. */
+  readonly number?: number;
   /** `null`: the receiver of a split, which gets its range later. */
   readonly range: { readonly start: number; readonly end: number } | null;
   /** Present for a native shard, absent for a legacy shard. */
@@ -40,6 +42,8 @@ export class LocalShards {
   private readonly core: Core;
   private readonly registry: Registry;
   private readonly holds: RestoreHolds;
+  /** `ShardSettings.number` of each shard. */
+  private readonly numbers = new WeakMap<NativeShard, number | undefined>();
 
   constructor(core: Core, registry: Registry, holds: RestoreHolds) {
     this.core = core;
@@ -51,7 +55,7 @@ export class LocalShards {
   build(keyspace: LocalKeyspace, group: HostedGroup, retained: Sessions): StateMachine {
     const { module, name, index, followers } = keyspace;
     if (module === undefined) throw new Error(`no code is bound to ${name}`);
-    const { range, kept } = group.settings as unknown as ShardSettings;
+    const { number, range, kept } = group.settings as unknown as ShardSettings;
     const common = { keyspace: name, group: group.id, module };
     if (kept === undefined) return new LegacyShard({ ...common, range, retained });
     const place = createNodeContext(this.core, group.name, name);
@@ -60,6 +64,7 @@ export class LocalShards {
     const shard = new NativeShard({ ...common, index, followers, place, hashOf });
     shard.localReads.version = keyspace.readVersion;
     shard.expiry = keyspace.expiry;
+    this.numbers.set(shard, number);
     keyspace.add(shard);
     this.configure(keyspace.name);
     return shard;
@@ -129,13 +134,15 @@ export class LocalShards {
 
   /** Passes a keyspace's policy and settings to its local shards. */
   configure(name: string): void {
-    const { policy, settings } = this.registry.directory?.keyspaces.get(name) ?? {};
+    const { number, policy, settings } = this.registry.directory?.keyspaces.get(name) ?? {};
     const heldSince = settings?.hold?.since ?? null;
     if (heldSince !== null) this.holds.watch();
     for (const shard of this.registry.byName.get(name)?.shards.values() ?? []) {
       shard.loadPerQueryToMissingKey = policy?.loadPerQueryToMissingKey ?? 0;
-      if (settings?.ordered) shard.indexBuilder.enable();
-      if (settings?.indexes) shard.setIndexes(settings.indexes);
+      // An outdated directory may list a removed namesake, whose indexes the shard would keep for good.
+      const isOwn = (this.numbers.get(shard) ?? number) === number;
+      if (isOwn && settings?.ordered) shard.indexBuilder.enable();
+      if (isOwn && settings?.indexes) shard.setIndexes(settings.indexes);
       if (shard.heldSince === heldSince) continue;
       shard.hold(heldSince);
       const replica = this.core.host.replica(shard.group);

@@ -131,7 +131,12 @@ export class NodeWorkflowPorts implements WorkflowPorts {
       ...(inMemory && { passes: true as const }),
     };
     const kept = isKept === true ? { kept: mark } : {};
-    const settings: ShardSettings = { keyspace: keyspace.name, range, ...kept };
+    const settings: ShardSettings = {
+      keyspace: keyspace.name,
+      number: keyspace.number,
+      range,
+      ...kept,
+    };
     await this.freeName(name);
     await this.core.controller.waitForStartingNodes(
       isKept === true ? null : keyspaceModule(keyspace.name),

@@ -2,6 +2,8 @@
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { type IndexProgress, openStore, type RaftKVError } from "../../../../ts/index.ts";
+import { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
+import { LocalShards } from "../../../../ts/node/keyspaces/local-shards.ts";
 import { Leadership } from "../../../../ts/shard/leader/leadership.ts";
 import { newClient } from "../../clients/members.ts";
 import { range } from "../listing/support.ts";
@@ -165,6 +167,30 @@ it("keeps an index until it is dropped, so that two releases can run side by sid
     await expect(map.index("sort").list()).rejects.toMatchObject(conflict);
   await fillRanked(old, [9], () => Number.NaN);
   await eventually("equal replicas", async () => (await older.fleet.admin.verify()).verified);
+});
+
+it("a new keyspace takes no indexes from a removed namesake in an outdated directory", async () => {
+  const directory = vi.spyOn(LocalKeyspaces.prototype, "directory", "get");
+  const configure = vi.spyOn(LocalShards.prototype, "configure");
+  onTestFinished(() => void vi.restoreAllMocks());
+  const node = await openNode(QUICK);
+  await openIndexed(node, INDEXES, ONE_SHARD);
+  const outdated = directory.mock.results.at(-1)!.value;
+  await node.kv.deregisterKeyspace("map");
+  const map = await openIndexed(node, {}, ONE_SHARD);
+
+  directory.mockReturnValueOnce(outdated);
+  (configure.mock.contexts.at(-1) as LocalShards).configure("map");
+  await map.command(1, { set: { other: "a", stats: { rank: {} } } });
+  await node.kv.createIndex("map", "other", ["other"]);
+  expect(await keysIn(map.index("other"))).toEqual([1]);
+});
+
+it("binding a module to an existing keyspace adds its indexes", async () => {
+  const node = await openNode(QUICK);
+  await fillRanked(await openIndexed(node, {}), [1, 2]);
+  const map = await node.kv.bindKeyspace("map", { ...mapModule, indexes: INDEXES });
+  expect(await keysIn(map.index("rank"))).toEqual([2, 1]);
 });
 
 it("a client adds any index to a store, and to a keyspace those of the members' module", async () => {
