@@ -230,13 +230,13 @@ it("reports its pending commands, and proposes at the end of the turn in which a
   const [written, pending] = [[] as string[], [] as number[]];
   const { lines, key } = createQueues(written, [], (_, commands) => pending.push(commands) < 0);
   const sender = new Senders().own(1, 1);
-  for (const request of [1, 2, 3]) {
+  for (const request of [1, 2, 3, 4]) {
     if (request === 2) key.seal();
-    if (request === 3) lines.roundDue();
+    if (request === 4) lines.roundDue();
     lines.take(key, callOf(sender, request));
     lines.endTurn();
   }
-  expect([pending, written]).toEqual([[1, 2], []]);
+  expect([pending, written]).toEqual([[1, 2, 2], []]);
   await scheduler.turnEnd();
   expect(written).toEqual(["entry 1"]);
 });

@@ -519,7 +519,12 @@ export class KeyQueues {
     this.timedSince = null;
     if (this.sections.length > 0) this.flush();
     else if (this.unproposed === 0 || this.isRoundDue) return;
-    else if (engine.mayPropose(group, this.executed + this.blocked)) this.flush();
+    else if (engine.mayPropose(group, this.pendingCommands)) this.flush();
+  }
+
+  /** A hot key's queue counts only in part, or a few other commands would seem a full batch. */
+  private get pendingCommands(): number {
+    return this.executed + Math.min(this.blocked, this.executed);
   }
 
   /** Proposes the held batches at the end of the turn, so that callers just answered join them. */
