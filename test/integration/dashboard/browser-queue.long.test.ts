@@ -100,7 +100,7 @@ test("an action applies only to the job and state that the operator saw", async 
   expect(await button("Retry job job-0").boundingBox()).toMatchObject({ x, y });
   await screenshot(page, "retried");
 
-  // Another process retries the job while the request is on its way.
+  // Another process retries the job while the request is in flight.
   await page.route("**/queue/remove", (route) => queue.retry("job-1").then(() => route.continue()));
   await button("Remove job job-1").click();
   await waitForText(page, "#queue-result", /^Nothing was changed: job job-1 .* no longer failed/);

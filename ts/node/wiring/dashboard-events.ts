@@ -15,8 +15,8 @@ type EventFormatter<Name extends keyof RaftKVEvents> = (
 
 /** Whether fewer than a majority of a group's voters are reachable. */
 export function lacksQuorum({ members }: FleetGroup, gone: ReadonlyMap<number, Date>): boolean {
-  const away = members.filter((node) => gone.has(node)).length;
-  return away > 0 && members.length - away < majority(members.length);
+  const lost = members.filter((node) => gone.has(node)).length;
+  return lost > 0 && members.length - lost < majority(members.length);
 }
 
 /**

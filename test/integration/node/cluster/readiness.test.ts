@@ -21,7 +21,7 @@ it("a node is not ready while its groups lack a majority, even if it led them", 
     const { ready, reasons } = await left.fleet.readiness();
     return ready ? undefined : reasons;
   });
-  expect(reasons.join()).toMatch(/RaftFleet\.Fleet, (have no leader|cannot reach a quorum)/);
+  expect(reasons.join()).toMatch(/RaftFleet\.Fleet, (ha(s|ve) no leader|cannot reach a quorum)/);
 });
 
 const texts: ValuePerKey<string, number, string, null, null, number> = {
