@@ -222,7 +222,13 @@ test("reports each problem once, and does not count moving groups", () => {
     nodes: [{ ...node, health: "unreachable" }],
     groups: [{ ...group, state: "no leader" }],
   };
-  const listed: View = { ...broken, healthy: false, problems: ["group g has no leader"] };
+  const listed: View = {
+    ...broken,
+    healthy: false,
+    nodes: [],
+    problems: ["group g has no leader"],
+  };
+  expect(problemsOf(broken)).toEqual(["Node node-x is unreachable.", "Group g has no leader."]);
   expect(problemsOf(listed)).toEqual(["Group g has no leader."]);
   expect(healthOf(listed)).toEqual({ text: "1 problem", level: "bad" });
   const open: View = { ...viewAt(1), warnings: ["the port is open"] };

@@ -3,10 +3,18 @@ import type { View } from "../types.ts";
 import { pluralize } from "./format.ts";
 
 /** One message per problem. */
-export function problemsOf({ groups, reasons, problems }: View): string[] {
+export function problemsOf({ nodes, groups, reasons, problems: polled }: View): string[] {
   const lost = groups.filter(({ state }) => state === "no leader");
+  // The serving node notices a failure before its poll of the others reports it.
+  const isListed = (node: string) => polled.some((problem) => problem.startsWith(`node ${node} `));
+  const gone = nodes.filter(({ name, health }) => health === "unreachable" && !isListed(name));
+  const problems = new Set([
+    ...gone.map(({ name }) => `node ${name} is unreachable`),
+    ...polled,
+    ...lost.map(({ name }) => `group ${name} has no leader`),
+  ]);
   return [
-    ...problems.map((problem) => `${problem.charAt(0).toUpperCase()}${problem.slice(1)}.`),
+    ...[...problems].map((problem) => `${problem.charAt(0).toUpperCase()}${problem.slice(1)}.`),
     ...reasons
       .filter((reason) => lost.length === 0 || !/ha(?:s|ve) no leader/.test(reason))
       .map((reason) => `This node: ${reason}.`),
