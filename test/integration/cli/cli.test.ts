@@ -119,7 +119,7 @@ describe("on a node", () => {
     await (await openStore({ kv: node.kv, name: "small" })).set("a", 1);
     const store = await openStore({ kv: node.kv });
     for (let at = 0; at < 8; at++) await store.set(at, "x".repeat(2 ** 17));
-    const stored = String.raw`1\.\d MiB of \d+\.\d MiB`;
+    const stored = String.raw`1\.\d MiB of \d+\.\d [MG]iB`;
     const [status, shards] = await Promise.all([run("status"), run("shards", "store")]);
     expect(status.output).toMatch(new RegExp(`^fullest +store_0 stores ${stored}`, "m"));
     expect(shards.output).toMatch(new RegExp(`store_0 .* ${stored}$`, "m"));

@@ -194,7 +194,7 @@ function checkNotEmpty({ parameters }: CliCommand, given: readonly string[]): vo
   for (const [at, word] of given.entries()) {
     const name = names[at] ?? names.at(-1);
     if (word !== "" || name === "KEY" || name === "ARGUMENT") continue;
-    const hint = name === "VALUE" || name === "TERM" ? `, or write the empty string as '""'` : "";
+    const hint = name === "VALUE" || name === "ARG" ? `, or write the empty string as '""'` : "";
     throw new UsageError(`${name} is empty: give it a value${hint}`);
   }
 }

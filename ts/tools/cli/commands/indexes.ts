@@ -40,7 +40,7 @@ const ACTIONS: ReadonlyMap<string, Action> = new Map<string, Action>([
 
 export const index: CliCommand = {
   name: "index",
-  parameters: "ACTION [KEYSPACE] [INDEX] [TERM]...",
+  parameters: "ACTION [ARG]...",
   summary: "list, query, add and drop declared indexes",
   details: [
     "list [KEYSPACE] shows the indexes and the progress of their builds. status KEYSPACE INDEX also names keys that the index omits.",
