@@ -9,14 +9,21 @@ import type { ChangedKey, FeedPage } from "./items.ts";
 export class AwaitedExpiries {
   private readonly isWanted: (item: ChangedKey) => boolean;
   private first: { readonly next: number; keys: ReadonlySet<KeyIdentity> } | undefined;
+  private since = 0;
 
   constructor(isWanted: (item: ChangedKey) => boolean) {
     this.isWanted = isWanted;
   }
 
+  /** The time since the current page was first read. */
+  get waitedMs(): number {
+    return performance.now() - this.since;
+  }
+
   /** The page, up to where its first read ended, or `null` if it must be read again. */
   settled(page: FeedPage): FeedPage | null {
     const { first } = this;
+    if (first === undefined) this.since = performance.now();
     const keys = (page.expired ?? [])
       .filter(this.isWanted)
       .map(({ key }) => keyIdentity(key as Key))

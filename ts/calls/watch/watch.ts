@@ -369,8 +369,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         const page = await this.ports.present(group, start, pageBytes, within);
         // A page from a replica that lags behind the cursor would leave a gap.
         if (page === null || page.index < after) continue;
-        const settled = expiries.settled(page);
-        if (settled !== null) found = { group, page: settled };
+        found = { group, page };
         break;
       }
       if (found === undefined) {
@@ -382,7 +381,14 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
         continue;
       }
       deadline = undefined;
-      const { group, page } = found;
+      const { group } = found;
+      const page = expiries.settled(found.page);
+      // The leader deletes the keys at once, or when its hook has worked off a backlog.
+      if (page === null) {
+        if (isLeft()) return;
+        await backOff(expiries.waitedMs);
+        continue;
+      }
       const given = this.pageFrom(start, group, page.index);
       this.cursors.get(group)?.recordScan(page.index);
       const changes = page.items.filter((item) => item.kind === "changed");

@@ -1,6 +1,7 @@
 /** A key that a read has shown as expired stays expired, whatever the next leader's clock says. */
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
+import { FEED_UNAVAILABLE_MS } from "../../../../ts/base/limits.ts";
 import { type CallOptions, openStore, type Store } from "../../../../ts/index.ts";
 import { ExpiryScanner } from "../../../../ts/shard/leader/expiry/expiry.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
@@ -114,6 +115,27 @@ it.each([
     ]);
   },
 );
+
+it("a watch keeps waiting for a leader that has paused expiry", async () => {
+  using _ = stallScanner();
+  await using cluster = await createTestCluster({ nodes: 1, start: open });
+  const leader = await cluster.leaderOf("store_0");
+  const store = await open(leader);
+  await store.set("code", 1234, { ttl: MINUTE_MS });
+  setClock(leader, 2 * MINUTE_MS);
+  using asked = vi.spyOn(NativeShard.prototype, "deleteExpired");
+  const first = store.watch({ present: true })[Symbol.asyncIterator]();
+  const change = first.next();
+  await vi.waitUntil(() => asked.mock.calls.length > 1, MINUTE_MS);
+  const now = performance.now.bind(performance);
+  using _later = vi
+    .spyOn(performance, "now")
+    .mockImplementation(() => now() + 2 * FEED_UNAVAILABLE_MS);
+  await vi.waitUntil(() => asked.mock.calls.length > 4, MINUTE_MS);
+  await store.set("code", 5678);
+  expect((await change).value?.after).toBe(5678);
+  await first.return?.();
+});
 
 it("a backup ignores the fast clock of a leader without the module", async () => {
   await using cluster = await createTestCluster({ start: (node) => node.kv.init() });

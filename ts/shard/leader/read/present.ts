@@ -24,7 +24,7 @@ export function readRecords(
   return engine.currentRecordsWithin(group, from, lower, upper, maxBytes, waits);
 }
 
-/** Reads a page without the leader. Only the keys that had expired by the log's time are marked. */
+/** Reads a page without the leader. Refuses one with keys that had expired by the log's time. */
 export function readPresentLocally(
   engine: PresentEngine & Pick<NativeEngine, "shardSummary">,
   group: number,
@@ -34,7 +34,7 @@ export function readPresentLocally(
   return andThen<Buffer | null, FeedReply>(readRecords(engine, group, read, false), (bytes) => {
     if (bytes === null) return { type: "feed", bytes };
     return andThen<number[], FeedReply>(expiryFields(engine, group, bytes, false), (fields) => {
-      return { type: "feed", bytes, expired: expiredAt(time, fields) };
+      return { type: "feed", bytes: expiredAt(time, fields).length > 0 ? null : bytes };
     });
   });
 }
