@@ -194,7 +194,7 @@ export class IndexWork {
     this.isSplitting = !this.isSplitting;
     const counts = [];
     for (const name of ["people", "users"]) {
-      counts.push((await this.kv.listShards(name)).length);
+      counts.push((await this.kv.shards(name)).length);
       await this.kv.setKeyspacePolicy(name, policyOf(this.isSplitting ? 1 : 1_000));
     }
     return counts.join(" and ");

@@ -1,0 +1,58 @@
+/** Mutation tests: the simulation must detect each bug that is injected into unique indexes. */
+import { expect, test } from "vitest";
+import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-transactions.ts";
+import { CheckedBatches } from "../../ts/shard/leader/unique/checked-batches.ts";
+import { TermMarks } from "../../ts/shard/leader/unique/term-marks.ts";
+import { UniqueTerms } from "../../ts/shard/leader/unique/unique-terms.ts";
+import { FINDING } from "../../ts/shard/protocol/unique-terms.ts";
+import type { KnownBug } from "./known-bugs.ts";
+import { patch } from "./patch.ts";
+import { simulate } from "./simulation.ts";
+
+const SEEDS_MAX = 12;
+const DUPLICATE = /both have the term/;
+
+const BUGS: readonly KnownBug[] = [
+  {
+    name: "a probe ignores the marks of its rivals",
+    inject: () => patch(UniqueTerms.prototype, "findMark", () => async () => FINDING.free),
+    violation: DUPLICATE,
+    seed: 1,
+  },
+  {
+    name: "a transaction's terms are not checked",
+    inject: () => patch(ShardTransactions.prototype, "checkTerms", () => proceedUnchecked),
+    violation: DUPLICATE,
+    seed: 1,
+  },
+  {
+    name: "a bulk step is not checked",
+    inject: () => patch(CheckedBatches.prototype, "checkBulk", () => forgetGains),
+    violation: DUPLICATE,
+    seed: 1,
+  },
+  {
+    name: "a key that gives up a term still counts as its holder",
+    inject: () => patch(TermMarks.prototype, "lossesOf", () => () => []),
+    violation: /a swap was refused/,
+    seed: 1,
+  },
+];
+
+function proceedUnchecked(...[, , , proceed]: [unknown, unknown, unknown, () => void]): void {
+  proceed();
+}
+
+function forgetGains(this: { gains: Map<unknown, unknown> }): boolean {
+  this.gains.clear();
+  return false;
+}
+
+test.each(BUGS)("the simulation detects that $name", async ({ inject, violation, seed: first }) => {
+  const restore = inject();
+  const runSeeds = async () => {
+    for (let seed = first; seed < first + SEEDS_MAX; seed++)
+      await simulate(seed, { duration: 6_000, tasks: ["indexes"], callersPerNode: 0 });
+  };
+  await expect(runSeeds().finally(restore)).rejects.toThrow(violation);
+});

@@ -1,0 +1,103 @@
+/** The guards against lost marks, whose windows are too short for the simulation to hit. */
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { expect, test } from "vitest";
+import { keyIdentity } from "../../../../ts/base/codec/key.ts";
+import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
+import {
+  CheckedBatches,
+  type Verdict,
+} from "../../../../ts/shard/leader/unique/checked-batches.ts";
+import { NO_LOSSES } from "../../../../ts/shard/leader/unique/term-marks.ts";
+import {
+  UniqueTerms,
+  type UniqueTermsContext,
+} from "../../../../ts/shard/leader/unique/unique-terms.ts";
+import { FINDING } from "../../../../ts/shard/protocol/unique-terms.ts";
+
+const END = 100;
+const EMAIL = { name: "email", fields: ["email"], unique: true, number: 1 };
+const VALUE = { email: "ada@" };
+
+/** The leader of a shard without keys. `ask` probes it for a key of another shard. */
+function leaderWith(overrides: Partial<UniqueTermsContext> = {}) {
+  const unique = new UniqueTerms({
+    keyspace: "users",
+    owns: (hash) => hash < END,
+    holdersOf: async () => ({ end: END, keys: [], isPartial: false }),
+    isSettled: () => true,
+    barrier: async () => undefined,
+    hasIntentBefore: () => false,
+    isPaused: () => false,
+    probe: async () => [FINDING.free],
+    ...overrides,
+  });
+  unique.setIndexes({ version: 2, indexes: [EMAIL] });
+  const gainsOf = (key: string, hash: number) =>
+    unique.gainsOf({ key, hash }, [], unique.termsOf(VALUE));
+  const ask = async (writer = "m", gains = gainsOf("remote", END)) =>
+    (await unique.answer({ type: "probe", start: 0, end: END, writer, gains }))?.findings[0];
+  return { unique, gainsOf, ask };
+}
+
+/** Starts the check of a batch that has set `VALUE`. */
+function check(unique: UniqueTerms): Promise<Verdict> {
+  const checks = new CheckedBatches({ unique, name: "leader", resume: (work) => work() });
+  const key = new CachedKey(undefined as never, "ada", keyIdentity("ada"), 0, 0, 0);
+  checks.changed(key, [], VALUE);
+  return new Promise((resolve) => checks.check(key, resolve));
+}
+
+test("the first probe of each epoch waits for the earlier entries", async () => {
+  const barriers: (() => void)[] = [];
+  const { unique, ask } = leaderWith({ barrier: () => new Promise((it) => barriers.push(it)) });
+  const asked = ask();
+  expect(await Promise.race([asked, nextTurn("waiting")])).toBe("waiting");
+  barriers.pop()!();
+  expect([await asked, await ask()]).toEqual([FINDING.free, FINDING.free]);
+  unique.beginEpoch();
+  const lost = ask();
+  unique.beginEpoch();
+  barriers.pop()!();
+  expect(await lost).toBeUndefined();
+});
+
+test("no term is free beside an intent of an earlier epoch", async () => {
+  expect(await leaderWith({ hasIntentBefore: () => true }).ask()).toBe(FINDING.contended);
+});
+
+test("a writer whose mark is lost is not told that its term is free", async () => {
+  const { unique, gainsOf, ask } = leaderWith();
+  const gains = gainsOf("ada", 0);
+  unique.mark("m", gains, NO_LOSSES);
+  expect(await ask("m", gains)).toBe(FINDING.free);
+  unique.beginEpoch();
+  expect(await ask("m", gains)).toBe(FINDING.contended);
+});
+
+test("a probe waits only for a mark of lower rank", async () => {
+  const { unique, gainsOf, ask } = leaderWith();
+  const marks = unique.mark("m", gainsOf("ada", 0), NO_LOSSES);
+  expect(await ask("a")).toBe(FINDING.contended);
+  const higher = ask("z");
+  marks.release();
+  expect(await higher).toBe(FINDING.free);
+});
+
+test("a check is void if its epoch ends", async () => {
+  const { unique } = leaderWith();
+  expect(await check(unique)).toEqual({ type: "checked", violations: new Map() });
+  const checking = check(unique);
+  unique.beginEpoch();
+  expect(await checking).toEqual({ type: "void" });
+});
+
+test("a leader with older definitions than its log holds writes back until it has them", async () => {
+  const { unique, ask } = leaderWith();
+  unique.begin(4);
+  const checking = check(unique);
+  expect(await ask()).toBeUndefined();
+  expect(await Promise.race([checking, nextTurn("waiting")])).toBe("waiting");
+  unique.setIndexes({ version: 4, indexes: [EMAIL] });
+  expect(await checking).toEqual({ type: "void" });
+  expect(await ask()).toBe(FINDING.free);
+});
