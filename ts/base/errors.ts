@@ -223,3 +223,8 @@ const UNAVAILABLE: readonly ErrorCode[] = ["NO_LEADER", "TIMEOUT", "CLOSED", "NO
 export function isMemberUnavailable(error: unknown): boolean {
   return error instanceof RaftKVError && UNAVAILABLE.includes(error.code);
 }
+
+/** Whether a unique index has refused a write, or has duplicates. */
+export function isUniqueViolation(error: unknown): boolean {
+  return error instanceof RaftKVError && error.code === "UNIQUE_VIOLATION";
+}

@@ -1,5 +1,5 @@
 /** Restores a backup. */
-import { RaftKVError } from "../../base/errors.ts";
+import { isUniqueViolation, RaftKVError } from "../../base/errors.ts";
 import { ABANDON_ADVICE, selectKeyspaces, toBackupError } from "./common.ts";
 import {
   describeKeyspace,
@@ -11,8 +11,6 @@ import { readChunks, verifyBackup } from "./reader.ts";
 import { sendChunks } from "./send-chunks.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
 
-const TERMS_MOVED =
-  "If terms have moved between keys since the backup, remove the index with dropIndex first: the restore adds the backup's indexes again, and checks them at its end";
 const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks wait until you run the restore again, or ${ABANDON_ADVICE}`;
 
 /**
@@ -61,7 +59,7 @@ export async function restoreBackup(
         };
         const isMarked = step === "place" && into(keyspace).needsMarks;
         if (isMarked) await target.mark(into(keyspace), overwrite ? "replace" : "start");
-        await sendChunks(readChunks(directory, keyspace), send, { signal });
+        await sendTwiceIfRefused(() => readChunks(directory, keyspace), send, overwrite, signal);
         results.push(result);
         before += keyspace.keys;
       }
@@ -84,8 +82,7 @@ export async function restoreBackup(
     if (!isBegun) throw error;
     // Even if this chunk was not applied, others may have been.
     const { code, keyspace, index, action } = error;
-    const advice = code === "UNIQUE_VIOLATION" ? `${TERMS_MOVED}. ${STILL_HELD}` : STILL_HELD;
-    const message = `${error.message.replace(/\.$/, "")}. ${advice}`;
+    const message = `${error.message.replace(/\.$/, "")}. ${STILL_HELD}`;
     throw new RaftKVError(code, message, {
       cause: error,
       keyspace,
@@ -94,6 +91,34 @@ export async function restoreBackup(
       outcome: "unknown",
     });
   }
+}
+
+/**
+ * Keys may have traded unique terms since the backup. An overwriting pass frees all terms that the
+ * backup's keys give up, so a chunk that it refuses can be refused again only by another key's term.
+ */
+async function sendTwiceIfRefused(
+  read: () => AsyncIterable<EntryChunk>,
+  send: (chunk: EntryChunk) => Promise<void>,
+  overwrite: boolean,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const refused = new Set<number>();
+  // Chunks are sent in the order in which they are read.
+  let position = 0;
+  const sendFirst = (chunk: EntryChunk) => {
+    const at = position++;
+    return send(chunk).catch((error: unknown) => {
+      if (!overwrite || !isUniqueViolation(error)) throw error;
+      refused.add(at);
+    });
+  };
+  await sendChunks(read(), sendFirst, { signal });
+  if (refused.size === 0) return;
+  position = 0;
+  await sendChunks(read(), async (chunk) => (refused.has(position++) ? send(chunk) : undefined), {
+    signal,
+  });
 }
 
 function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {

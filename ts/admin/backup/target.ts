@@ -1,7 +1,7 @@
 /** The cluster side of a restore. */
 
 import { keyIdentity, Reader, Writer, writeKey } from "../../base/codec/index.ts";
-import { RaftKVError } from "../../base/errors.ts";
+import { isUniqueViolation, RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause, within } from "../../base/flow/deadline.ts";
 import { checkIndexes } from "../../base/indexes/definition.ts";
 import {
@@ -121,7 +121,13 @@ export class ClusterTarget implements RestoreTarget {
     overwrite: boolean,
     keepExisting = false,
   ): Promise<PlacedEntries> {
-    const rule = { overwrite, ...(keepExisting && { keepExisting }) };
+    const { hold, indexes } = this.ports.directory().keyspaces.get(keyspace.name)?.settings ?? {};
+    const freesTerms = overwrite && hold?.by === "restore" && indexes !== undefined;
+    const rule = {
+      overwrite,
+      ...(keepExisting && { keepExisting }),
+      ...(freesTerms && { freesTerms }),
+    };
     return this.route(keyspace, entries, overwrite, (group, bytes) =>
       this.write(group, bytes, rule),
     );
@@ -198,6 +204,7 @@ export class ClusterTarget implements RestoreTarget {
     // A marker in the backup says nothing about this restore.
     const skipped = isMark ? undefined : ports.restoreMarker(keyspace.name);
     let left = this.hashEntries(keyspace, entries, skipped);
+    let violation: unknown;
     for (;;) {
       let failure: unknown;
       const shards = routedShards(findRegistered(ports, keyspace, "restore"));
@@ -210,12 +217,17 @@ export class ClusterTarget implements RestoreTarget {
           add(total, reply);
           left.push(...entries.filter(({ hash }) => hash < reply.start || hash >= reply.end));
         } catch (error) {
-          failure = isRetryable(error) ? failure : error;
-          left.push(...entries);
+          // The other entries may free the terms that these need.
+          if (isUniqueViolation(error)) violation = error;
+          else {
+            failure = isRetryable(error) ? failure : error;
+            left.push(...entries);
+          }
         }
       });
       await Promise.all(work);
       if (failure !== undefined) throw failure;
+      if (left.length === 0 && violation !== undefined) throw violation;
       if (left.length === 0 || (total.differing > 0 && !overwrite)) return total;
       ports.checkFollows();
       if (deadline.isOver())

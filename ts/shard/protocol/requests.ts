@@ -43,6 +43,11 @@ export interface ConflictRule {
   readonly overwrite: boolean;
   /** Skips such keys without asking the module, and writes the others. */
   readonly keepExisting?: boolean | undefined;
+  /**
+   * If a unique index refuses some entries, writes the others, and deletes the refused keys that have
+   * terms to give up. The command still fails, and the caller repeats it after all other entries.
+   */
+  readonly freesTerms?: boolean | undefined;
 }
 
 /** A command without a key. */

@@ -148,6 +148,16 @@ describe("on three members", () => {
     },
   );
 
+  it("checks a hot key's new terms in batches, and refuses only the taken ones", async () => {
+    await users.at("busy-owner").set("busy@");
+    using probes = vi.spyOn(UniqueTerms.prototype, "probe");
+    const emails = range(0, 1_000).map((at) => (at % 10 === 9 ? "busy@" : `busy-${at}@`));
+    const calls = emails.map((email) => users.command("busy", { set: email }, PATIENT));
+    expect(await outcomesOf(calls)).toEqual({ done: 900, UNIQUE_VIOLATION: 100 });
+    expect(probes.mock.calls.length).toBeLessThan(300);
+    expect((await users.at("busy").get())?.log).toEqual(emails.filter((it) => it !== "busy@"));
+  });
+
   it("stores the term that a random command has returned", async () => {
     expect(await holderOf(await users.at("random").draw())).toBe("random");
   });
@@ -391,7 +401,7 @@ it("restores a unique index, and refuses to restore a taken term", async () => {
   expect(await saved.get(7)).toBeUndefined();
 });
 
-it("restores over keys that have traded terms, once the index is dropped", async () => {
+it("restores over keys that have traded terms", async () => {
   const directory = join(scratchDirectory(), "backup");
   const node = await openNode();
   const store = await openAccounts(node);
@@ -404,9 +414,19 @@ it("restores over keys that have traded terms, once the index is dropped", async
   await node.fleet.admin.backup(directory);
   await assign(1);
   const restore = () => node.fleet.admin.restore(directory, { overwrite: true });
-  await expect(restore()).rejects.toThrow(/unique index email .* dropIndex/);
-  await node.kv.dropIndex("accounts", "email");
+  const expectRestored = async () =>
+    expect(await store.getMany(range(0, 20))).toEqual(
+      range(0, 20).map((at) => ({ email: `${at}@` })),
+    );
   await restore();
+  await expectRestored();
+  await store.delete(7);
+  await store.set("outsider", { email: "7@" });
+  await expect(restore()).rejects.toMatchObject({ code: "UNIQUE_VIOLATION" });
+  expect(await store.index("email").count({ prefix: ["7@"] })).toBe(1);
+  await store.delete("outsider");
+  await restore();
+  await expectRestored();
   expect((await store.index("email").get("7@"))?.key).toBe(7);
   await expect(store.set("copy", { email: "7@" })).rejects.toMatchObject(VIOLATION);
 });

@@ -85,7 +85,11 @@ test("a probe waits only for a mark of lower rank", async () => {
 
 test("a check is void if its epoch ends", async () => {
   const { unique } = leaderWith();
-  expect(await check(unique)).toEqual({ type: "checked", violations: new Map() });
+  expect(await check(unique)).toEqual({
+    type: "checked",
+    violations: new Map(),
+    refusals: new Map(),
+  });
   const checking = check(unique);
   unique.beginEpoch();
   expect(await checking).toEqual({ type: "void" });

@@ -4,6 +4,9 @@ import { Backoff } from "../../../base/flow/backoff.ts";
 import { Deadline, ENDED, pause, within } from "../../../base/flow/deadline.ts";
 import type { Refusal } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
+import type { Call } from "../../commands/calls.ts";
+import { stale } from "../../format/entry.ts";
+import { keyLocked } from "../../protocol/refusals.ts";
 import {
   FINDING,
   type Finding,
@@ -19,13 +22,25 @@ import type { UniqueTerms } from "./unique-terms.ts";
 const CHECK_MS_MAX = 4_000;
 /** The same for a bulk step, which blocks its shard meanwhile. */
 const BULK_CHECK_MS_MAX = 1_000;
+/** The gains at which a batch takes no more commands. */
+const BATCH_GAINS_MAX = 256;
 const BACKOFF = new Backoff(2, 200);
+
+/** The terms on which a check has failed. */
+export type TermRefusals = ReadonlyMap<UniqueTerm, Refusal>;
+
+/** Takes a refused change out of a bulk step, which is then proposed. */
+export type OnViolation = (key: CachedKey, refusal: Refusal) => void;
 
 /** The outcome of a check. */
 export type Verdict =
   /** The batches may be proposed at once, except those of the keys that violate an index. */
-  | { readonly type: "checked"; readonly violations: ReadonlyMap<CachedKey, Refusal> }
-  | { readonly type: "timedOut"; readonly refusal: Refusal }
+  | {
+      readonly type: "checked";
+      readonly violations: ReadonlyMap<CachedKey, Refusal>;
+      readonly refusals: TermRefusals;
+    }
+  | { readonly type: "timedOut"; readonly refusal: Refusal; readonly refusals: TermRefusals }
   /** A new epoch has begun, so the batches must run again. */
   | { readonly type: "void" };
 
@@ -47,7 +62,9 @@ export class CheckedBatches {
   readonly checking: Set<CachedKey> = new Set();
   private readonly context: CheckedBatchesContext;
   /** The gains of the batches that have not been flushed. */
-  private readonly gains = new Map<CachedKey, Gain[]>();
+  private readonly gains = new Map<CachedKey, Map<UniqueTerm, Gain>>();
+  /** The commands that run again after a failed check, with its findings. */
+  private readonly blamed = new WeakMap<Call, TermRefusals>();
   private losses = new Map<KeyIdentity, readonly UniqueTerm[]>();
   /** The marks of the checked batches. A bulk step's are stored under its first key. */
   private readonly marks = new Map<CachedKey, Marks>();
@@ -79,20 +96,53 @@ export class CheckedBatches {
     return unique.isAny ? unique.termsOf(value) : null;
   }
 
-  /** Records that a key with the terms `before` has got a new value. */
-  changed(key: CachedKey, before: readonly UniqueTerm[], value: unknown): void {
-    const { unique } = this.context;
-    const gains = unique.gainsOf(key, before, unique.termsOf(value));
-    if (gains.length > 0 || unique.isBehind)
-      this.gains.set(key, [...(this.gains.get(key) ?? []), ...gains]);
+  /** Whether a batch has so many gains that its probes should not grow further. */
+  isFull(key: CachedKey): boolean {
+    return this.gains.size > 0 && (this.gains.get(key)?.size ?? 0) >= BATCH_GAINS_MAX;
   }
 
-  /** Like `changed`, in a step that takes effect as a whole, so that its keys may trade terms. */
-  replaced(key: CachedKey, before: readonly UniqueTerm[], value: unknown): void {
+  /**
+   * Records that a key with the terms `before` has got a new value. Returns a refusal instead if an
+   * earlier check of this command has failed on one of the new terms.
+   */
+  changed(
+    key: CachedKey,
+    before: readonly UniqueTerm[],
+    value: unknown,
+    call?: Call,
+  ): Refusal | null {
+    const { unique } = this.context;
+    const gains = unique.gainsOf(key, before, unique.termsOf(value));
+    if (gains.length === 0 && !unique.isBehind) return null;
+    const refusals = call && this.blamed.get(call);
+    const refused = gains.find(({ term }) => refusals?.has(term));
+    if (refused !== undefined) return refusals?.get(refused.term) as Refusal;
+    const known = this.gains.get(key) ?? new Map<UniqueTerm, Gain>();
+    for (const gain of gains) known.set(gain.term, gain);
+    this.gains.set(key, known);
+    return null;
+  }
+
+  /**
+   * Like `changed`, in a step that takes effect as a whole, so that its keys may trade terms. Returns
+   * whether the key gives up a term.
+   */
+  replaced(key: CachedKey, before: readonly UniqueTerm[], value: unknown): boolean {
     const after = this.context.unique.termsOf(value);
     const lost = before.filter((term) => !after.includes(term));
     this.losses.set(keyIdentity(key.key as Key), lost);
     this.changed(key, before, value);
+    return lost.length > 0;
+  }
+
+  /**
+   * Prepares to run a failed batch again, so that exactly the commands with these terms are refused.
+   * Returns `false` for a single command, or if that has not helped before, as with random terms.
+   */
+  blame({ batch }: CachedKey, refusals: TermRefusals): boolean {
+    if (batch.length < 2 || refusals.size === 0 || this.blamed.has(batch[0] as Call)) return false;
+    for (const call of batch) this.blamed.set(call, refusals);
+    return true;
   }
 
   /** Checks a key's batch, which stays sealed until `then` runs. */
@@ -134,7 +184,7 @@ export class CheckedBatches {
     const { epoch } = context.unique;
     const gains: KeyGain[] = [];
     for (const key of keys) {
-      for (const gain of this.gains.get(key) ?? []) gains.push([key, gain]);
+      for (const gain of this.gains.get(key)?.values() ?? []) gains.push([key, gain]);
       this.gains.delete(key);
       this.checking.add(key);
       key.state = "sealed";
@@ -171,9 +221,20 @@ export class CheckedBatches {
         : await within(unique.probe(writer, own), timeoutMs, undefined);
       if (epoch !== unique.epoch) break;
       const violations = findings === ENDED ? null : violationsOf(gains, findings);
-      if (violations !== null) return { type: "checked", violations };
+      if (violations !== null) {
+        const isTaken = (at: number) => findings !== ENDED && findings[at] === FINDING.taken;
+        const refusals = refusalsOf(own, (gain, at) =>
+          isTaken(at) ? uniqueViolation(gain) : null,
+        );
+        return { type: "checked", violations, refusals };
+      }
       this.ended(first);
-      if (deadline.isOver()) return { type: "timedOut", refusal: uniqueUnchecked(own[0]) };
+      if (deadline.isOver())
+        return {
+          type: "timedOut",
+          refusal: uniqueUnchecked(own[0]),
+          refusals: refusalsOf(own, uniqueUnchecked),
+        };
       await pause(BACKOFF.delayMs(retries));
     }
     return { type: "void" };
@@ -192,4 +253,32 @@ function violationsOf(
     ([key], at) => findings[at] === FINDING.free || violations.has(key),
   );
   return isDecided ? violations : null;
+}
+
+/** Collects the refusals of gains by their terms. */
+function refusalsOf(
+  gains: readonly Gain[],
+  refuse: (gain: Gain, at: number) => Refusal | null,
+): TermRefusals {
+  const refusals = new Map<UniqueTerm, Refusal>();
+  for (const [at, gain] of gains.entries()) {
+    const refusal = refuse(gain, at);
+    if (refusal !== null) refusals.set(gain.term, refusal);
+  }
+  return refusals;
+}
+
+/** Why a bulk step cannot be proposed after its check, or `null`. */
+export function refusalOfStep(
+  verdict: Verdict,
+  call: Call,
+  onViolation?: OnViolation,
+): Refusal | null {
+  if (call.request < call.sender.acknowledged) return stale();
+  if (verdict.type !== "checked") return keyLocked();
+  for (const [key, refusal] of verdict.violations) {
+    if (onViolation === undefined) return refusal;
+    onViolation(key, refusal);
+  }
+  return null;
 }

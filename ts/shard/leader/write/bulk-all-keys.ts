@@ -116,7 +116,7 @@ export function runWithin(
     queues.flush();
     return false;
   }
-  applyBulk(context, found, call, covered, tally);
+  applyBulk(context, found, call, covered, tally, (key, refusal) => tally.refuse(key, refusal));
   if (tally.firstRefusal !== null) context.refused(tally.firstRefusal, tally.counts.failed);
   return true;
 }

@@ -90,12 +90,12 @@ export function afterBarrier(
 /** Applies the operation to the keys, or only confirms its result if there are none. */
 export function applyBulk(
   context: BulkOperationsContext,
-  ...[keys, call, resultOf, change]: Parameters<KeyQueues["applyBulk"]>
+  ...[keys, call, resultOf, change, onViolation]: Parameters<KeyQueues["applyBulk"]>
 ): void {
   const [first] = keys;
   if (first === undefined) confirm(context, call, () => resultOf(undefined));
   else if (!isAnswered(context, call, first))
-    context.queues.applyBulk(keys, call, resultOf, change);
+    context.queues.applyBulk(keys, call, resultOf, change, onViolation);
 }
 
 /** Answers an operation that changes no key. */

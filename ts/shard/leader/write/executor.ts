@@ -96,20 +96,20 @@ export class Executor {
     chunked?.watch(true);
     // A refused alarm would count as failed, and commands would overtake it.
     const mayBeRefused = observer?.effect !== undefined && key.firedAlarm === null;
-    const refusal = (mayBeRefused ? this.context.backlogRefusal() : null) ?? this.invoke(key, call);
+    let refusal = (mayBeRefused ? this.context.backlogRefusal() : null) ?? this.invoke(key, call);
     const { next, result } = runner;
     runner.releaseOutcome();
     chunked?.watch(false);
     time.nextCommand();
     key.add(call);
     call.hookImage = null;
+    if (terms !== null) refusal ??= checks.changed(key, terms, next, call);
     if (refusal !== null) {
       call.result = refusal;
       key.failures++;
       if (!isPrimitive(value)) this.rollBack(key);
       return;
     }
-    if (terms !== null) checks.changed(key, terms, next);
     const nextSize = next === undefined ? 0 : runner.nextSize;
     // Hook images and chunks are derived from the value, so they ignore an "unchanged" hint.
     const isKnown =

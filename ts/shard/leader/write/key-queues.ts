@@ -23,16 +23,19 @@ import {
   FENCE_EFFECT,
   notYet,
   RUN_AGAIN,
-  stale,
 } from "../../format/entry.ts";
 import { nextDueTime } from "../../module/alarms.ts";
 import type { ShardObserver } from "../../module/observer.ts";
-import { keyLocked } from "../../protocol/refusals.ts";
 import { type AlarmContext, fireAlarm } from "../expiry/alarm.ts";
 import { changesIn, notifyCommand, notifyExpiry } from "../hooks/images.ts";
 import { DeliveryMark, deliverPending } from "../hooks/pending-events.ts";
 import { HookRetryQueue } from "../hooks/retry-queue.ts";
-import { CheckedBatches, type Verdict } from "../unique/checked-batches.ts";
+import {
+  CheckedBatches,
+  type OnViolation,
+  refusalOfStep,
+  type Verdict,
+} from "../unique/checked-batches.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
 import { BulkTally } from "./bulk-tally.ts";
 import { DeferredKeys } from "./deferred-keys.ts";
@@ -435,6 +438,7 @@ export class KeyQueues {
     call: Call,
     resultOf: (next: number | undefined) => Result,
     change: BulkTally | ((key: CachedKey, perKeyCall: Call) => void),
+    onViolation?: OnViolation,
   ): void {
     const done: CachedKey[] = [];
     let next: number | undefined;
@@ -458,8 +462,7 @@ export class KeyQueues {
     this.open = [];
     const propose = () => this.writeBulk(done, call, resultOf(next));
     const conclude = (verdict: Verdict) => {
-      const tally = change instanceof BulkTally ? change : null;
-      const refusal = refusalOfStep(verdict, call, tally);
+      const refusal = refusalOfStep(verdict, call, onViolation);
       if (refusal === null) return propose();
       for (const key of done) this.runAgain(key);
       this.context.settled(call, refusal);
@@ -564,6 +567,7 @@ export class KeyQueues {
       if (verdict.type === "void") return this.runAgain(key);
       const refusal = verdict.type === "checked" ? verdict.violations.get(key) : verdict.refusal;
       if (refusal !== undefined) {
+        if (this.checks.blame(key, verdict.refusals)) return this.runAgain(key);
         this.checks.ended(key);
         discardBatch(key, refusal);
       }
@@ -716,7 +720,7 @@ export class KeyQueues {
     this.executor.run(this.values.refresh(key), call);
     this.admission.ran(key, extraBytes);
     const isFull = key.isFull || key.hasTooManyFailures(this.inFlight.commitMs);
-    if (isFull || this.admission.hasMuchToWrite || this.checks.needsCheck(key)) key.seal();
+    if (isFull || this.admission.hasMuchToWrite || this.checks.isFull(key)) key.seal();
   }
 
   /** Proposes one entry, starting at `parts[from]`. Returns the index of the first part left. */
@@ -749,20 +753,6 @@ export class KeyQueues {
     writer.propose(engine, group, this.inFlight.add(written, first, length));
     return end;
   }
-}
-
-/**
- * Why a bulk step cannot be proposed after its check, or `null`. With a tally, a violation fails only
- * its own key.
- */
-function refusalOfStep(verdict: Verdict, call: Call, tally: BulkTally | null): Result | null {
-  if (call.request < call.sender.acknowledged) return stale();
-  if (verdict.type !== "checked") return keyLocked();
-  for (const [key, refusal] of verdict.violations) {
-    if (tally === null) return refusal;
-    tally.refuse(key, refusal);
-  }
-  return null;
 }
 
 /** Whether the key's batch consists only of a query's TTL extension. */
