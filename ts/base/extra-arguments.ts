@@ -15,6 +15,8 @@ export interface Signature {
   readonly remedy: string;
   /** It can be an event handler, so an object is taken for an event unless it looks like a filter. */
   readonly isHandler?: boolean;
+  /** Rejects every further argument except `undefined`, even one that could be a mapper's index. */
+  readonly isStrict?: boolean;
 }
 
 const FILTER_OPTION = /^(prefix|pattern|match|namespace|tags?|keys|ids|filter|where|dryRun)$/;
@@ -27,7 +29,10 @@ export function extraArgumentProblem(
 ): string | null {
   const { usage, count, remedy } = signature;
   if (args.length <= count || isIterationCallback(args)) return null;
-  if (!expectsEffect(args[count], signature)) return null;
+  const isMeant = signature.isStrict
+    ? Array.from(args).some((it, at) => at >= count && it !== undefined)
+    : expectsEffect(args[count], signature);
+  if (!isMeant) return null;
   return `${usage} takes no ${count === 0 ? "" : "further "}arguments. ${remedy}`;
 }
 

@@ -1,6 +1,6 @@
 /** `raft-kv index` against a real node. */
 import { expect, test } from "vitest";
-import { openStore } from "../../../ts/index.ts";
+import { defineModel, openStore } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { READ_TOKEN, TOKEN } from "../admin/support/requests.ts";
 import { openNode } from "../node/support/nodes.ts";
@@ -119,4 +119,26 @@ test("redefines and reads an index that the node's application has declared othe
   await lines("add store age age --yes");
   expect(await lines("query store age 50")).toEqual(["cy"]);
   await expect(store.index("age").list()).rejects.toMatchObject({ code: "INDEX_CONFLICT" });
+});
+
+test("says that an added index is empty, unless the keyspace is", async () => {
+  const { node, run } = await start();
+  await openStore({ kv: node.kv, name: "empty" });
+  const [misspelt, found, empty] = await Promise.all([
+    run("index add store one taem --yes"),
+    run("index add store two team --yes"),
+    run("index add empty one team --yes"),
+  ]);
+  const hint = expect.stringContaining("no key of store has the field taem");
+  expect(misspelt).toMatchObject({ code: 0, errors: hint });
+  expect(found.errors + empty.errors).not.toContain("is empty");
+});
+
+test("lists a model's queries for a mistyped one", async () => {
+  const { node, run } = await start();
+  const queries = { get: () => 1, size: () => 2 };
+  const model = defineModel({ initial: () => ({ n: 0 }), commands: {}, queries });
+  await node.kv.openKeyspace("things", model, { indexes: { n: ["n"] } });
+  const errors = expect.stringMatching(/"zz".*get, size/);
+  expect(await run("index query things n --query zz")).toMatchObject({ code: 1, errors });
 });

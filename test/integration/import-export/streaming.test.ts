@@ -172,3 +172,26 @@ test("a legacy shard that 0.4.0 serves can neither keep keys nor resume a scan",
   interruptScans(source);
   await expect(exportedKeys()).rejects.toMatchObject({ code: "NO_LEADER" });
 });
+
+test("an import updates a store's indexes, and stops at a taken term", async () => {
+  const node = await openNode();
+  const indexes = { age: ["age"], email: { fields: ["email"], unique: true } };
+  const store = await openStore({ kv: node.kv, indexes, policy: { minShards: 2, maxShards: 2 } });
+  await store.set(0, { age: 99, email: "old@" });
+  const { load } = transfersOf(node);
+  const users = Array.from({ length: 50 }, (_, key) => ({
+    key,
+    value: { age: -key - 1, email: `${key}@` },
+  }));
+  await load([...users, { key: "odd", value: { age: {} } }], true);
+  const byAge = await collect(store.index("age").entries());
+  expect(byAge).toEqual(users.toReversed());
+  expect(await store.index("age").status()).toMatchObject({ invalidKeys: ["odd"] });
+  expect(await store.index("email").get("old@")).toBeUndefined();
+
+  await expect(load([{ key: "eve", value: { email: "7@" } }])).rejects.toMatchObject({
+    code: "UNIQUE_VIOLATION",
+  });
+  expect(await store.index("email").get("7@")).toEqual(users[7]);
+  expect(await store.get("eve")).toBeUndefined();
+});

@@ -33,6 +33,29 @@ it("a script exits by itself, silently and with its writes stored", async () => 
   }
 });
 
+it("an index build continues after kill -9", async () => {
+  const options = { dataDir: scratchDirectory(), policy: { maxShards: 1 } };
+  // A build that ends before it has been seen halfway is repeated.
+  const building = `
+    await store.setMany(Array.from({ length: 20_000 }, (_, n) => [n, { n: -n }]), { retry: 100 });
+    for (;;) {
+      const built = store.kv.createIndex("store", "n", ["n"]);
+      for (let progress = 0; progress < 1; ) {
+        if (progress > 0) process.kill(process.pid, "SIGKILL");
+        ({ progress } = await store.index("n").status().catch(() => ({ progress: 0 })));
+      }
+      await built;
+      await store.kv.dropIndex("store", "n");
+    }`;
+  expect(await script(options, building).ended).toMatchObject({ signal: "SIGKILL" });
+  const reading = `
+    await store.delete(0);
+    const keys = [];
+    for await (const { key } of store.index("n").entries({ retry: 100 })) keys.push(key);
+    console.log(keys.length, keys.every((key, at) => key === 19_999 - at));`;
+  expect(await script(options, reading).ended).toMatchObject({ code: 0, output: "19999 true\n" });
+});
+
 it("a queue on store.kv keeps the script alive until the store closes", async () => {
   const body = `const { openQueue } = await import("raft-kv/parts");
     const queue = await openQueue("mails", { kv: store.kv });

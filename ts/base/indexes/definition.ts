@@ -12,6 +12,10 @@ import {
 export const INDEXES_MAX = 16;
 /** Fields per index. */
 export const INDEX_FIELDS_MAX = 8;
+/** The duplicated terms that adding a unique index reports. */
+export const DUPLICATES_MAX = 100;
+/** The keys that it names for each. */
+export const KEYS_PER_DUPLICATE_MAX = 10;
 /** Characters of a field path. */
 const FIELD_LENGTH_MAX = 255;
 const INDEX_NAME = /^[A-Za-z_][\w-]{0,63}$/;

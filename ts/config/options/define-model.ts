@@ -104,6 +104,22 @@ export type Model<Value, K, Commands, Queries, Indexes = AnyIndexTerms> = ValueP
 > &
   CalledAs<NamedCalls<K, Commands, Queries, Indexes, K>>;
 
+/** The names of the functions that return a promise. */
+type AsyncNames<Functions> = {
+  [Name in keyof Functions]: Functions[Name] extends (...input: never) => infer Ret
+    ? unknown extends Ret
+      ? never
+      : Ret extends PromiseLike<unknown>
+        ? Name
+        : never
+    : never;
+}[keyof Functions];
+
+/** Makes a model with such functions fail to compile, with a message that names them. */
+type AsyncRefusal<Names> = [Names] extends [never]
+  ? unknown
+  : { readonly "These functions must not be async": Names };
+
 /** The argument of `defineModel`. */
 export interface ModelDefinition<Value, K, Commands, Queries, Stored, Indexes>
   extends ModuleOptions<NoInfer<Value>, NoInfer<K>> {
@@ -161,7 +177,8 @@ export function defineModel<
   Stored = DeepReadonly<Value>,
   const Indexes extends IndexDeclarations<FieldOf<Value>> = Record<never, never>,
 >(
-  model: ModelDefinition<Value, K, Commands, Queries, Stored, Indexes>,
+  model: ModelDefinition<Value, K, Commands, Queries, Stored, Indexes> &
+    NoInfer<AsyncRefusal<AsyncNames<Commands> | AsyncNames<Queries>>>,
 ): Model<
   [Stored] extends [DeepReadonly<Value>] ? Value : Value | Stored,
   K,

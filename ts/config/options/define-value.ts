@@ -340,11 +340,13 @@ export class NamedModule implements ValuePerKey {
 /** The commands or the queries of a module, by their names. */
 class Functions<Outcome> implements CallCheck {
   private readonly kind: "command" | "query";
+  private readonly subject: string;
   /** A `Map`, so that inherited names such as `constructor` do not match. */
   readonly byName: ReadonlyMap<unknown, Run<Outcome>>;
 
   constructor(kind: "command" | "query", byName: ReadonlyMap<string, AnyFunction>) {
     this.kind = kind;
+    this.subject = `The ${kind}`;
     this.byName = byName as ReadonlyMap<unknown, Run<Outcome>>;
   }
 
@@ -360,14 +362,19 @@ class Functions<Outcome> implements CallCheck {
   }
 
   check(call: unknown): void {
+    const name = validateInput("INVALID_ARGUMENT", this.subject, () => nameIn(call));
+    if (!this.byName.has(name)) throw new RaftKVError("INVALID_ARGUMENT", this.problem(call, name));
+  }
+
+  private problem(call: unknown, name: string | undefined): string {
     const { kind, byName } = this;
-    const name = validateInput("INVALID_ARGUMENT", `The ${kind}`, () => nameIn(call));
-    if (byName.has(name)) return;
-    const message =
-      name === undefined
-        ? `A ${kind} is { name: argument }, or the name alone, and not ${describeInput(call)}.`
-        : noSuchName(kind, name, [...byName.keys()] as string[]);
-    throw new RaftKVError("INVALID_ARGUMENT", message);
+    if (name !== undefined) return noSuchName(kind, name, [...byName.keys()] as string[]);
+    const names = isRecord(call) ? Object.keys(call) : [];
+    if (names.length < 2)
+      return `A ${kind} is { name: argument }, or the name alone, and not ${describeInput(call)}.`;
+    const [first, second] = names.map((it) => describeInput(it));
+    const listed = names.length === 2 ? `${first} and ${second}` : `such as ${first} and ${second}`;
+    return `A ${kind} is { name: argument } with one name, but this one has ${names.length} names, ${listed}. Make one call for each, or combine them with atomic().`;
   }
 }
 

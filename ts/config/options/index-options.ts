@@ -10,8 +10,8 @@ import type { CallOptions } from "./call-options.ts";
  * fields. All given conditions apply.
  */
 export interface IndexRangeOptions<Terms = readonly Term[]> extends CallOptions {
-  /** Selects the entries whose first terms equal these. */
-  readonly prefix?: Terms | undefined;
+  /** Selects the entries whose first terms equal these. It may be left out, but not `undefined`. */
+  readonly prefix?: Terms;
   /** The lowest terms, inclusive. They begin with the `prefix`, if there is one. */
   readonly start?: Terms | undefined;
   /** The upper bound, exclusive. It begins with the `prefix`, if there is one. */

@@ -25,26 +25,39 @@ export type TermIn<Field> = unknown extends Field ? Term : Extract<Field, Term>;
 /** The type of the term at a field path. */
 export type TermAt<Value, Path> = unknown extends Value
   ? Term
-  : Value extends object
-    ? Path extends keyof Value
-      ? TermIn<Value[Path]>
-      : Path extends `${infer Name extends keyof Value & string}.${infer Rest}`
-        ? TermAt<Value[Name], Rest>
-        : never
-    : never;
+  : string extends Path
+    ? Term
+    : Value extends object
+      ? Path extends keyof Value
+        ? TermIn<Value[Path]>
+        : Path extends `${infer Name extends keyof Value & string}.${infer Rest}`
+          ? TermAt<Value[Name], Rest>
+          : never
+      : never;
 
 /** The terms of an index with these fields, in order. */
 export type TermsOf<Value, Fields> = { readonly [At in keyof Fields]: TermAt<Value, Fields[At]> };
 
-/** The terms of indexes whose declarations the compiler does not know. */
-export type AnyIndexTerms = Readonly<Record<string, readonly Term[]>>;
+/** What the compiler knows of an index. */
+export interface IndexShape<Terms = readonly Term[], IsUnique = boolean> {
+  readonly terms: Terms;
+  readonly isUnique: IsUnique;
+}
 
-/** The terms of each declared index, by name. A module without any may get them as an option. */
+/** The shapes of indexes whose declarations the compiler does not know. */
+export type AnyIndexTerms = Readonly<Record<string, IndexShape>>;
+
+/** The shape of each declared index, by name. A module without any may get them as an option. */
 export type IndexTerms<Value, Indexes> = [keyof Indexes] extends [never]
   ? AnyIndexTerms
-  : {
-      readonly [Name in keyof Indexes]: TermsOf<
-        Value,
-        Indexes[Name] extends { readonly fields: infer Fields } ? Fields : Indexes[Name]
-      >;
-    };
+  : string extends keyof Indexes
+    ? AnyIndexTerms
+    : {
+        readonly [Name in keyof Indexes]: IndexShape<
+          TermsOf<
+            Value,
+            Indexes[Name] extends { readonly fields: infer Fields } ? Fields : Indexes[Name]
+          >,
+          Indexes[Name]["unique" & keyof Indexes[Name]]
+        >;
+      };

@@ -1,5 +1,6 @@
 /** The options for opening a keyspace: one object, or RaftKV's positional arguments. */
 import { copyOptions } from "../../base/copy-options.ts";
+import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import { SplitMergePolicy, type SplitMergePolicyInput } from "../../base/policy.ts";
 import { checkNames, isRecord, optionError, validateInput } from "../../base/validation.ts";
 import type { LeaderHook } from "../../shard/module/module.ts";
@@ -15,7 +16,15 @@ export interface KeyspaceOptions<Hook = LeaderHook> extends RaftOptions {
 }
 
 /** The argument after the module: all options, or the hook of RaftKV's positional form. */
-export type HookOrOptions<Hook> = KeyspaceOptions<Hook> | Hook | null;
+export type HookOrOptions<Hook, Indexes = IndexDeclarations> =
+  | Declaring<KeyspaceOptions<Hook>, Indexes>
+  | Hook
+  | null;
+
+/** Options from whose `indexes` the compiler infers the declarations. */
+export type Declaring<Options, Indexes> = Options & {
+  readonly indexes?: Indexes | IndexDeclarations | undefined;
+};
 
 /** Copies of the options, which have yet to be validated. */
 export interface Opening {

@@ -1,7 +1,13 @@
 /** The handle to a declared index. */
 import { checkIndexName } from "../../base/indexes/definition.ts";
 import type { Term } from "../../base/indexes/terms.ts";
-import { checkArguments, checkOptions, validateInput } from "../../base/validation.ts";
+import {
+  checkArguments,
+  checkOptions,
+  isRecord,
+  optionError,
+  validateInput,
+} from "../../base/validation.ts";
 import { refuse } from "../../calls/call.ts";
 import { CALL_OPTION_NAMES, type CallOptions } from "../../config/options/call-options.ts";
 import {
@@ -41,7 +47,7 @@ const ONE_OBJECT = "Pass the prefix and the options as one object.";
  * Entries are sorted by their terms, and then by key. Besides the errors of `Keyspace.list`, methods
  * reject with `NO_SUCH_INDEX`, and with `INDEX_CONFLICT` if another process has redefined the index.
  */
-export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[]> {
+export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = ExactTerms<Terms>> {
   /** The index's name. */
   readonly name: string;
   private readonly reads: IndexReads;
@@ -61,15 +67,15 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[]> {
    * @returns The entry, or `undefined` if no key has the terms.
    * @throws `INVALID_OPTION` if the index is not unique, or has another number of fields.
    * @throws `INVALID_TERM`, also for `null`.
-   * @throws `SHARD_BUSY` until the index is ready.
+   * @throws `INDEX_NOT_READY` until a declaration has found the index free of duplicates.
    */
   get(
-    terms: ExactTerms<Terms>,
+    terms: Exact,
     options?: CallOptions & { readonly query?: undefined },
   ): Promise<ListEntry<K, undefined> | undefined>;
   /** As above, with the answer of a query. */
   get(
-    terms: ExactTerms<Terms>,
+    terms: Exact,
     options: CallOptions & { readonly query: Query },
   ): Promise<ListEntry<K, QueryRet> | undefined>;
   async get(...args: unknown[]): Promise<ListEntry<unknown, unknown> | undefined> {
@@ -77,7 +83,12 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[]> {
       const { name, reads } = this;
       const [terms, options = {}] = args;
       checkIndexName(name);
-      checkArguments(args, { usage: "index.get(terms, options)", count: 2, remedy: ONE_ARRAY });
+      checkArguments(args, {
+        usage: "index.get(terms, options)",
+        count: 2,
+        remedy: ONE_ARRAY,
+        isStrict: true,
+      });
       checkOptions(options, ["query", ...CALL_OPTION_NAMES], "option", ONE_ARRAY);
       const prefix = validateInput("INVALID_TERM", "The terms", () => exactTerms(name, terms));
       const given = validateInput("INVALID_OPTION", "The options", () => ({
@@ -161,6 +172,12 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[]> {
    * @returns Its definition, the progress of its build, and the keys that it cannot hold.
    */
   async status(): Promise<IndexStatus> {
+    checkArguments(arguments, {
+      usage: "index.status()",
+      count: 0,
+      remedy: "It describes the whole index.",
+      isStrict: true,
+    });
     checkIndexName(this.name);
     return this.reads.status();
   }
@@ -172,7 +189,17 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[]> {
 
   private optionsOf(method: string, args: readonly unknown[]): object {
     checkIndexName(this.name);
-    checkArguments(args, { usage: `index.${method}(options)`, count: 1, remedy: ONE_OBJECT });
-    return args[0] === undefined ? {} : (args[0] as object);
+    checkArguments(args, {
+      usage: `index.${method}(options)`,
+      count: 1,
+      remedy: ONE_OBJECT,
+      isStrict: true,
+    });
+    const [options = {}] = args as [IndexRangeOptions?];
+    // A missing tenant must not select the keys of all tenants.
+    const lacksPrefix = () =>
+      isRecord(options) && "prefix" in options && options.prefix === undefined;
+    if (!validateInput("INVALID_OPTION", "The options", lacksPrefix)) return options;
+    throw optionError("The prefix is undefined. To select every entry, leave it out.");
   }
 }

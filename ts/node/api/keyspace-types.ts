@@ -3,7 +3,7 @@ import type { Key } from "../../base/codec/key.ts";
 import type { CallOptions } from "../../config/options/call-options.ts";
 import type { CallOf, ResultOf } from "../../config/options/define-value.ts";
 import type { ExactTerms, IndexListOptions } from "../../config/options/index-options.ts";
-import type { AnyIndexTerms } from "../../config/options/index-types.ts";
+import type { AnyIndexTerms, IndexShape, IndexTerms } from "../../config/options/index-types.ts";
 import type { ListEntry, ListPage, PrefixOf } from "../../config/options/list-options.ts";
 import type { KeyspaceIndex } from "./keyspace-index.ts";
 
@@ -18,17 +18,41 @@ export type SelectedKey<Space> = Carried<Space, "~selectors", "key", Key>;
 /** The terms of a keyspace's indexes, by name. */
 export type IndexesOf<Space> = Carried<Space, "~selectors", "indexes", AnyIndexTerms>;
 
-/** The handle to a keyspace's index whose entries have these terms. */
-export type IndexOf<Space, K, Query, QueryRet, Terms> = ("~functions" extends keyof Space
-  ? NamedIndexCalls<K, Carried<Space, "~functions", "query", never>, Terms | PrefixOf<Terms>>
+/** Adds the indexes that options declare to a module's own. Other handles accept any name already. */
+export type WithIndexes<Calls, Value, Indexes> = [keyof Indexes] extends [never]
+  ? Calls
+  : "~selectors" extends keyof Calls
+    ? Calls & { readonly "~selectors"?: { readonly indexes: IndexTerms<Value, Indexes> } }
+    : Calls;
+
+/** The terms that select entries of an index with this `IndexShape`. */
+export type SelectedTerms<Shape> =
+  Shape extends IndexShape<infer Terms, unknown> ? Terms | PrefixOf<Terms> : never;
+
+/** The argument of `get`, which only a unique index has. */
+export type UniqueTerms<Shape> =
+  Shape extends IndexShape<infer Terms, infer IsUnique>
+    ? true extends IsUnique
+      ? ExactTerms<Terms>
+      : never
+    : never;
+
+/** The handle to a keyspace's index with this `IndexShape`. */
+export type IndexOf<Space, K, Query, QueryRet, Shape> = ("~functions" extends keyof Space
+  ? NamedIndexCalls<
+      K,
+      Carried<Space, "~functions", "query", never>,
+      SelectedTerms<Shape>,
+      UniqueTerms<Shape>
+    >
   : unknown) &
-  KeyspaceIndex<K, Query, QueryRet, Terms | PrefixOf<Terms>>;
+  KeyspaceIndex<K, Query, QueryRet, SelectedTerms<Shape>, UniqueTerms<Shape>>;
 
 /** The methods of an index whose results follow the named query. */
-export interface NamedIndexCalls<K, Queries, Terms> {
+export interface NamedIndexCalls<K, Queries, Terms, Exact> {
   /** See `KeyspaceIndex.get`. */
   get<const Call extends CallOf<Queries>>(
-    terms: ExactTerms<Terms>,
+    terms: Exact,
     options: CallOptions & { readonly query: Call },
   ): Promise<ListEntry<K, ResultOf<Queries, Call>> | undefined>;
   /** See `KeyspaceIndex.list`. */

@@ -154,6 +154,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     options?: CallOptions,
   ): Promise<(QueryRet | undefined)[]> {
     try {
+      checkArguments(arguments, {
+        usage: "keyspace.queryMany(keys, argument, options)",
+        count: 3,
+        remedy: "Pass the keys as one array.",
+        isStrict: true,
+      });
       if (!Array.isArray(keys)) throw invalidOption("The list of keys", keys, "an array");
       resolveCallOptions(options);
     } catch (error) {
@@ -455,6 +461,13 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     name: Name,
   ): IndexOf<this, K, Query, QueryRet, IndexesOf<this>[Name]>;
   index(name: string): unknown {
+    checkArguments(arguments, {
+      usage: "keyspace.index(name)",
+      count: 1,
+      remedy:
+        "Pass the terms to its list or get, and declare its fields when you open the keyspace.",
+      isStrict: true,
+    });
     return new KeyspaceIndex(name, {
       keyspace: this.name,
       page: (plan) => this.readPage(plan),
@@ -502,8 +515,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     const gateway = this.initializedGateway();
     const lookup = routesLookup(gateway, this.name);
     const call = await continueAfter(gateway.core, lookup, plan.call, (rest) => rest);
-    const { checks } = this.find();
-    if (plan.query !== undefined) checks?.queries.check(plan.query);
+    this.find();
     return service.list(this.name, { ...plan, call }).catch((error) => this.listingFailed(error));
   }
 

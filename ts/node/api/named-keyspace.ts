@@ -1,12 +1,20 @@
 /** The handle to a keyspace whose module has named functions, which `at` offers as methods. */
 import { copyKey } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { checkArguments, optionError } from "../../base/validation.ts";
 import { refuse } from "../../calls/call.ts";
 import type { CommandOptions } from "../../config/options/call-options.ts";
 import type { NamedModule } from "../../config/options/define-value.ts";
 import { Keyspace, type NodeOrClient } from "./keyspace.ts";
 
 type Kind = "command" | "query";
+
+const AT = {
+  usage: "keyspace.at(key)",
+  count: 1,
+  remedy: "Pass the parts of a key as one array.",
+  isStrict: true,
+};
 
 /** A keyspace of `defineModel` or `defineValue`. `NamedCalls` has the types of its methods. */
 export class NamedKeyspace extends Keyspace<unknown, unknown, unknown, unknown, unknown> {
@@ -17,7 +25,8 @@ export class NamedKeyspace extends Keyspace<unknown, unknown, unknown, unknown, 
     this.Methods = KeyMethods.of(module);
   }
 
-  at(key: unknown): object {
+  at(key: unknown, ...surplus: unknown[]): object {
+    if (surplus.length > 0) checkArguments([key, ...surplus], AT);
     return new this.Methods(this, typeof key === "object" ? ownKey(key) : key);
   }
 }
@@ -48,8 +57,13 @@ class KeyMethods {
       Object.defineProperty(Methods.prototype, name, { get, configurable: true });
     const add = (kind: Kind, name: string) =>
       define(name, function () {
-        return (arg?: unknown, options?: CommandOptions) =>
-          this.#keyspace[kind](this.#key, arg === undefined ? name : { [name]: arg }, options);
+        return (arg?: unknown, options?: CommandOptions, surplus?: unknown) => {
+          if (surplus !== undefined) return refuseSurplus(name);
+          const call = arg === undefined ? name : { [name]: arg };
+          return kind === "command"
+            ? this.#keyspace.command(this.#key, call, options)
+            : this.#keyspace.query(this.#key, call, options);
+        };
       });
     for (const name of commands.byName.keys() as Iterable<string>) add("command", name);
     for (const name of queries.byName.keys() as Iterable<string>) {
@@ -60,6 +74,11 @@ class KeyMethods {
     Reflect.deleteProperty(Methods.prototype, "then");
     return Methods;
   }
+}
+
+function refuseSurplus(name: string): Promise<never> {
+  const message = `at(key).${name}(argument, options) takes no further arguments. Pass several values as one object or array.`;
+  return refuse(optionError(message));
 }
 
 function refuseAmbiguous(name: string): Promise<never> {

@@ -11,6 +11,7 @@ import {
   checkIndex,
   checkIndexName,
   type IndexDeclaration,
+  type IndexDeclarations,
 } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicy, SplitMergePolicyInput } from "../../base/policy.ts";
 import { checkArguments, validateInput } from "../../base/validation.ts";
@@ -38,6 +39,7 @@ import {
 } from "../../config/options/checks.ts";
 import { type CalledAs, NamedModule } from "../../config/options/define-value.ts";
 import {
+  type Declaring,
   type HookOrOptions,
   type Opening,
   readOpening,
@@ -64,6 +66,7 @@ import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
 import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
+import type { WithIndexes } from "./keyspace-types.ts";
 import { NamedKeyspace } from "./named-keyspace.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";
 import { AtomicOperation, type NoResults, Transaction } from "./transactions.ts";
@@ -165,13 +168,25 @@ export class RaftKVFunctions {
    * @throws `ALREADY_REGISTERED` if the name is taken.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE`, `INVALID_POLICY` or `INVALID_OPTION`.
    */
-  async registerKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
+  async registerKeyspace<
+    Value,
+    K,
+    Command,
+    Ret,
+    Query,
+    QueryRet,
+    Calls = unknown,
+    Plain = never,
+    const Indexes extends IndexDeclarations = Record<never, never>,
+  >(
     name: string,
     module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
-    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>>,
+    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>, Indexes>,
     policy?: Policy,
-    raftOptions?: RaftOptions,
-  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet, Value>> {
+    raftOptions?: Declaring<RaftOptions, Indexes>,
+  ): Promise<
+    WithIndexes<Calls, Value, NoInfer<Indexes>> & Keyspace<K, Command, Ret, Query, QueryRet, Value>
+  > {
     await this.open("register", name, module, readOpening(options, policy, raftOptions));
     return this.handle(name, module);
   }
@@ -206,13 +221,25 @@ export class RaftKVFunctions {
    * await counters.at("sales").add(1);
    * ```
    */
-  async openKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
+  async openKeyspace<
+    Value,
+    K,
+    Command,
+    Ret,
+    Query,
+    QueryRet,
+    Calls = unknown,
+    Plain = never,
+    const Indexes extends IndexDeclarations = Record<never, never>,
+  >(
     name: string,
     module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
-    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>>,
+    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>, Indexes>,
     policy?: Policy,
-    raftOptions?: RaftOptions,
-  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet, Value>> {
+    raftOptions?: Declaring<RaftOptions, Indexes>,
+  ): Promise<
+    WithIndexes<Calls, Value, NoInfer<Indexes>> & Keyspace<K, Command, Ret, Query, QueryRet, Value>
+  > {
     await this.open("open", name, module, readOpening(options, policy, raftOptions));
     return this.handle(name, module);
   }
@@ -229,12 +256,24 @@ export class RaftKVFunctions {
    * @returns A typed handle to the keyspace.
    * @throws `INVALID_KEYSPACE_NAME`, `INVALID_MODULE` or `INVALID_OPTION`.
    */
-  async bindKeyspace<Value, K, Command, Ret, Query, QueryRet, Calls = unknown, Plain = never>(
+  async bindKeyspace<
+    Value,
+    K,
+    Command,
+    Ret,
+    Query,
+    QueryRet,
+    Calls = unknown,
+    Plain = never,
+    const Indexes extends IndexDeclarations = Record<never, never>,
+  >(
     name: string,
     module: GivenModule<ValuePerKey<Value, K, Command, Ret, Query, QueryRet>, K, Calls, Plain>,
-    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>>,
-    raftOptions?: RaftOptions,
-  ): Promise<Calls & Keyspace<K, Command, Ret, Query, QueryRet, Value>> {
+    options?: HookOrOptions<LeaderHook<Value, K, Command, Ret, Query, QueryRet>, Indexes>,
+    raftOptions?: Declaring<RaftOptions, Indexes>,
+  ): Promise<
+    WithIndexes<Calls, Value, NoInfer<Indexes>> & Keyspace<K, Command, Ret, Query, QueryRet, Value>
+  > {
     checkKeyspaceName(name);
     const { hook, policy, raftOptions: own } = readOpening(options, undefined, raftOptions);
     checkModule(module, hook);
@@ -242,6 +281,11 @@ export class RaftKVFunctions {
     checkRaftOptions(own);
     const indexes = declaredIndexes(module, own);
     const { endpoint } = this;
+    const canDeclare = () =>
+      indexes.length > 0 &&
+      endpoint.isRegistered(name) &&
+      (endpoint.isClient || endpoint.keyspaces().isInitialized);
+    if (canDeclare()) await (await endpoint.access()).indexes.checkDeclarable(name, indexes);
     await inTurn(async () => {
       if (endpoint.isClient) {
         const remote = endpoint.remote();
@@ -253,9 +297,7 @@ export class RaftKVFunctions {
         await (await endpoint.service()).syncIfRemoved(name);
       await this.bind(name, module, hook, own);
     });
-    const isReady = () => endpoint.isClient || endpoint.keyspaces().isInitialized;
-    if (indexes.length > 0 && endpoint.isRegistered(name) && isReady())
-      await (await endpoint.access()).indexes.declare(name, indexes);
+    if (canDeclare()) await (await endpoint.access()).indexes.declare(name, indexes);
     return this.handle(name, module);
   }
 
@@ -379,8 +421,16 @@ export class RaftKVFunctions {
    * @param declaration - Its fields, alone or with options.
    * @throws `INDEX_CONFLICT` if a different index has the name.
    * @throws `INVALID_OPTION`, `NO_SUCH_KEYSPACE` or `UPGRADE_REQUIRED`.
+   * @throws `UNIQUE_VIOLATION` with `duplicates`, if existing keys violate a unique index.
    */
   async createIndex(keyspace: string, name: string, declaration: IndexDeclaration): Promise<void> {
+    checkArguments(arguments, {
+      usage: "RaftKV.createIndex(keyspace, name, declaration)",
+      count: 3,
+      remedy:
+        'Pass the fields and options as one object, such as { fields: ["email"], unique: true }.',
+      isStrict: true,
+    });
     const index = validateInput("INVALID_OPTION", "The index", () => checkIndex(name, declaration));
     const service = await this.currentAccess();
     checkKeyspaceName(keyspace);
@@ -396,6 +446,12 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_INDEX` or `NO_SUCH_KEYSPACE`.
    */
   async dropIndex(keyspace: string, name: string): Promise<void> {
+    checkArguments(arguments, {
+      usage: "RaftKV.dropIndex(keyspace, name)",
+      count: 2,
+      remedy: "Call it once for each index.",
+      isStrict: true,
+    });
     const service = await this.serviceToChange();
     checkKeyspaceName(keyspace);
     checkIndexName(name);
@@ -410,6 +466,12 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_KEYSPACE`, or `NO_LEADER` if a shard is unavailable.
    */
   async listIndexes(keyspace: string): Promise<IndexStatus[]> {
+    checkArguments(arguments, {
+      usage: "RaftKV.listIndexes(keyspace)",
+      count: 1,
+      remedy: "To describe one index, call its status().",
+      isStrict: true,
+    });
     const service = await this.endpoint.access();
     checkKeyspaceName(keyspace);
     return service.indexes.list(keyspace);
@@ -674,6 +736,7 @@ export class RaftKVFunctions {
     const fields = checkPolicy(policy);
     checkRaftOptions(raftOptions);
     const indexes = declaredIndexes(module, raftOptions);
+    if (mode === "open" && indexes.length > 0) await access.indexes.checkDeclarable(name, indexes);
     if (access instanceof ClientKeyspaces) {
       checkClientBinding(name, hook, raftOptions);
       const request = openRequest(mode, name, module as ValuePerKey, fields, raftOptions);

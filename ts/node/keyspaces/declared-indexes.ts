@@ -8,7 +8,7 @@ import {
 } from "../../base/indexes/definition.ts";
 import { TERMS_ALLOWED } from "../../base/indexes/terms.ts";
 import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
-import { describeConflict, indexesOf } from "../../cluster/directory/indexes.ts";
+import { changeIndexes, describeConflict, indexesOf } from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
 import { describeKey } from "../../shard/module/describe.ts";
@@ -41,6 +41,7 @@ export interface IndexStatus extends IndexDefinition {
 export interface DeclaredIndexesContext extends UniqueIndexContext {
   readonly core: Core;
   readonly selections: Selections;
+  entryIfAny(keyspace: string): KeyspaceEntry | undefined;
   /** Brings the local directory up to date. */
   catchUp(call?: CallSettings): Promise<void>;
   /** Adds indexes to the directory, and brings the local copy up to date. */
@@ -61,6 +62,24 @@ export class DeclaredIndexes {
 
   constructor(context: DeclaredIndexesContext) {
     this.context = context;
+  }
+
+  /**
+   * Fails as the directory would, so that a refused declaration leaves the running module bound.
+   * @throws `INDEX_CONFLICT`, or `INVALID_OPTION` for too many indexes
+   */
+  async checkDeclarable(name: string, indexes: readonly IndexDefinition[]): Promise<void> {
+    const { context } = this;
+    const known = context.entryIfAny(name);
+    if (known !== undefined && hasAll(known, indexes)) return;
+    // Opening waits longer for an unavailable directory, and reports it.
+    await context.catchUp().catch(() => undefined);
+    const keyspace = context.entryIfAny(name);
+    if (keyspace === undefined) return;
+    const outcome = changeIndexes(keyspace, { type: "addIndexes", name, indexes });
+    if (!("code" in outcome)) return;
+    const index = indexes.find((it) => !isSameIndex(findIndex(keyspace, it.name) ?? it, it))?.name;
+    throw new RaftKVError(outcome.code, outcome.message, { keyspace: name, index });
   }
 
   /** Adds the indexes that a keyspace lacks, and waits for their builds. @throws `INDEX_CONFLICT` */
@@ -85,11 +104,7 @@ export class DeclaredIndexes {
     isOperator: boolean,
   ): Promise<void> {
     const { context } = this;
-    const isStored = (wanted: IndexDefinition) => {
-      const stored = findIndex(context.entry(name), wanted.name);
-      return stored !== undefined && isSameIndex(stored, wanted);
-    };
-    if (!indexes.every(isStored)) await context.add(name, indexes);
+    if (!hasAll(context.entry(name), indexes)) await context.add(name, indexes);
     const keyspace = context.entry(name);
     if (!isOperator)
       for (const index of indexes) this.expected.set(idOf(keyspace, index.name), index);
@@ -206,6 +221,13 @@ export function findIndex(keyspace: KeyspaceEntry, name: string): StoredIndex | 
   return indexesOf(keyspace).indexes.find((index) => index.name === name);
 }
 
+function hasAll(keyspace: KeyspaceEntry, indexes: readonly IndexDefinition[]): boolean {
+  return indexes.every((wanted) => {
+    const stored = findIndex(keyspace, wanted.name);
+    return stored !== undefined && isSameIndex(stored, wanted);
+  });
+}
+
 /** The error for a name that none of a keyspace's indexes has. */
 export function noSuchIndex(keyspace: KeyspaceEntry, index: string): RaftKVError {
   const names = indexesOf(keyspace).indexes.map(({ name }) => name);
@@ -229,7 +251,7 @@ function checkExact(keyspace: string, index: StoredIndex, terms: number): RaftKV
     return new RaftKVError("INVALID_OPTION", message, details);
   }
   if (stage === undefined) return null;
-  const message = `the unique index ${name} of keyspace ${keyspace} is not ready: it is being added, or has duplicates. Declare it or call createIndex, which waits for it and reports them`;
+  const message = `the unique index ${name} of keyspace ${keyspace} is not ready: no declaration has found it free of duplicates. Declare it again or call createIndex, which waits for the check and lists any duplicates`;
   return new RaftKVError("SHARD_BUSY", message, details);
 }
 

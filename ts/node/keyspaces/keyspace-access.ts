@@ -59,6 +59,7 @@ export abstract class KeyspaceAccess {
       listing: this.listing,
       selections: this.selections,
       entry: (name) => this.requireEntry(name),
+      entryIfAny: (name) => this.entry(name),
       catchUp: (call) => this.catchUp(call),
       add: (name, indexes) => this.addIndexes(name, indexes),
       endStage: async (name, number, stage) => {
@@ -133,6 +134,7 @@ export abstract class KeyspaceAccess {
   async list(name: string, plan: ListPlan): Promise<MergedPage> {
     // Local pages resolve immediately and would starve the event loop.
     await scheduler.yieldIfDue();
+    if (plan.query !== undefined) this.keyspaces.get(name).checks?.queries.check(plan.query);
     const index = plan.index && (await this.indexes.resolve(name, plan.index, plan.call));
     if (index === undefined) await this.checkOrdered(name, plan.call);
     return this.listing.page(this.requireEntry(name), plan, index);

@@ -4,7 +4,12 @@ import { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import type { StoredIndex, UniqueStage } from "../../base/indexes/definition.ts";
+import {
+  DUPLICATES_MAX,
+  KEYS_PER_DUPLICATE_MAX,
+  type StoredIndex,
+  type UniqueStage,
+} from "../../base/indexes/definition.ts";
 import { hasNullTerm } from "../../base/indexes/terms.ts";
 import { GROUP_WAIT_MS_MAX, LIST_ENTRIES_MAX } from "../../base/limits.ts";
 import { OWN_CALL } from "../../calls/call.ts";
@@ -15,10 +20,6 @@ import { orderedKey } from "../../replica/addon/ordered-key.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import type { IndexedReply, KeyBounds } from "../../shard/protocol/requests.ts";
 import { INDEX_POLL_MS, type Listing, rangesOf, stillBuilding } from "./listing.ts";
-
-/** The duplicated terms that an error reports, and the keys that it names for each. */
-const DUPLICATES_MAX = 100;
-const KEYS_PER_DUPLICATE_MAX = 10;
 
 /** Dependencies of `completeUniqueIndex`. */
 export interface UniqueIndexContext {
@@ -68,7 +69,7 @@ async function waitUntilLogged(
   await Promise.all(waits);
 }
 
-/** Lists keys with equal terms, in index order. */
+/** Lists keys with equal terms, in index order. A group with one key more than is reported was cut. */
 async function findDuplicates(
   listing: Listing,
   keyspace: KeyspaceEntry,
@@ -92,7 +93,7 @@ async function findDuplicates(
       if (terms !== previous.terms) previous = { terms, count: 0 };
       if (++previous.count !== 2 || hasNullTerm(terms)) continue;
       // A term that moved between two shards' replies is listed twice.
-      const keys = await keysWith(terms, KEYS_PER_DUPLICATE_MAX);
+      const keys = await keysWith(terms, KEYS_PER_DUPLICATE_MAX + 1);
       if (keys.length > 1 && duplicates.push(keys) === DUPLICATES_MAX) return duplicates;
     }
     lower = page.resume;
@@ -108,11 +109,16 @@ function duplicatesError(
   const [first, second] = (duplicates[0] as unknown[]).map(describeKey);
   const count =
     duplicates.length === DUPLICATES_MAX ? `at least ${DUPLICATES_MAX}` : duplicates.length;
+  const cut = duplicates.some((keys) => keys.length > KEYS_PER_DUPLICATE_MAX)
+    ? `, which has only the first ${KEYS_PER_DUPLICATE_MAX} keys of larger groups; the index's list finds all`
+    : "";
   const message =
     `the unique index ${name} of keyspace ${keyspace} is not ready, because keys such as ${first} ` +
     `and ${second} have the same ${fields.join(", ")} (groups of such keys: ${count}; see the ` +
-    "error's duplicates). Open the keyspace without declaring the index, change or delete these " +
-    "keys, and declare it again. It refuses new duplicates until dropIndex removes it";
+    `error's duplicates${cut}). Open the keyspace without declaring the index, change or delete these ` +
+    "keys, and declare it again. It refuses new duplicates until dropIndex on a member removes it";
   const error = new RaftKVError("UNIQUE_VIOLATION", message, { keyspace, index: name });
-  return Object.assign(error, { duplicates });
+  return Object.assign(error, {
+    duplicates: duplicates.map((keys) => keys.slice(0, KEYS_PER_DUPLICATE_MAX)),
+  });
 }

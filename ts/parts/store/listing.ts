@@ -107,7 +107,8 @@ export function listOptionsOf(
   args: ArrayLike<unknown>,
 ): { query: "get"; signal?: AbortSignal | undefined } {
   const remedy = "Pass the selector and the options as one object.";
-  checkArguments(args, { usage: `store.${method}(options)`, count: 1, remedy });
+  const isStrict = method.startsWith("index.");
+  checkArguments(args, { usage: `store.${method}(options)`, count: 1, remedy, isStrict });
   const { 0: options = {} } = args;
   checkOptions(options, LIST_OPTIONS);
   const { values = true, ...others } = options as StoreListOptions;

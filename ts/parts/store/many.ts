@@ -38,8 +38,9 @@ function partialError(settled: readonly PromiseSettledResult<unknown>[]): RaftKV
     `not, and ${count("unknown")} may have been; error.outcomes says which. ` +
     `The first failure is at index ${at}: ${cause.message}`;
   const outcome = count("not applied") === outcomes.length ? "not applied" : "unknown";
-  const { code, keyspace, action } = cause;
-  const error = new RaftKVError(code, message, { cause, outcome, keyspace, action });
+  const { code, action, keyspace, index, shard, group, node } = cause;
+  const place = { keyspace, index, shard, group, node };
+  const error = new RaftKVError(code, message, { cause, outcome, action, ...place });
   return Object.assign(error, { outcomes });
 }
 

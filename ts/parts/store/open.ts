@@ -3,6 +3,7 @@
 import { copyOptions } from "../../base/copy-options.ts";
 import { invalidOption, isPlainObject } from "../../base/validation.ts";
 import type {
+  FieldOf,
   IndexDeclarations,
   NodeOptions,
   Policy,
@@ -19,7 +20,8 @@ import { Store } from "./store.ts";
 const OWN_OPTIONS = ["name", "localReads", "ordered", "indexes"];
 
 /** Options of {@link openStore}: either `kv`, or the options of a new node. */
-export interface StoreOptions extends NodeOptions {
+// biome-ignore lint/suspicious/noExplicitAny: Plain `StoreOptions` must suit a store of any type.
+export interface StoreOptions<Field extends string = any> extends NodeOptions {
   /** The name of the keyspace that holds the data. Default: `"store"`. */
   readonly name?: string | undefined;
   /** When shards split and merge. Default: `SplitMergePolicy.automatic`. */
@@ -39,7 +41,7 @@ export interface StoreOptions extends NodeOptions {
    * Indexes on fields of the values, such as `{ email: ["email"] }`, for `Store.index`. Opening builds
    * those that the store lacks. They stay until `dropIndex` removes them.
    */
-  readonly indexes?: IndexDeclarations | undefined;
+  readonly indexes?: IndexDeclarations<Field> | undefined;
   /** The new node's failure domain. Replicas are spread across zones. Default: `"default"`. */
   readonly zone?: string | undefined;
   /** `RaftKV`, `node.kv` or `store.kv`, to use an active node. Closing the store leaves that node open. */
@@ -61,7 +63,7 @@ export interface StoreOptions extends NodeOptions {
  * ```
  */
 export async function openStore<Value = unknown>(
-  options: StoreOptions = {},
+  options: StoreOptions<FieldOf<NoInfer<Value>>> = {},
 ): Promise<Store<Value>> {
   if (!isPlainObject(options as unknown)) {
     throw invalidOption(

@@ -58,6 +58,7 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
         usage: "index.get(terms, options)",
         count: 2,
         remedy: "Pass several terms as one array.",
+        isStrict: true,
       });
       checkOptions(options, CALL_OPTION_NAMES);
       return this.index.get(terms as never, {
@@ -124,7 +125,8 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
    *
    * @returns Its definition, the progress of its build, and the keys that it cannot hold.
    */
-  status(): Promise<IndexStatus> {
-    return this.lifecycle.run(() => this.index.status());
+  status(): Promise<IndexStatus>;
+  status(...args: unknown[]): Promise<IndexStatus> {
+    return this.lifecycle.run(() => Reflect.apply(this.index.status, this.index, args));
   }
 }

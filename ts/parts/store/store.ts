@@ -153,6 +153,12 @@ export class Store<Value = unknown> implements AsyncDisposable {
     options?: Omit<StoreWriteOptions, "id">,
   ): Promise<void> {
     await this.lifecycle.run(() => {
+      checkArguments(arguments, {
+        usage: "store.setMany(entries, options)",
+        count: 2,
+        remedy: "Pass the entries as one array.",
+        isStrict: true,
+      });
       if (options !== undefined) checkOptions(options, MANY_OPTIONS);
       const { ttl, ...call } = options ?? {};
       const pairs = "[key, value] pairs, such as a Map or Object.entries(object)";
@@ -258,6 +264,12 @@ export class Store<Value = unknown> implements AsyncDisposable {
     options?: Omit<CommandOptions, "id">,
   ): Promise<number> {
     return this.lifecycle.run(async () => {
+      checkArguments(arguments, {
+        usage: "store.deleteMany(keys, options)",
+        count: 2,
+        remedy: "Pass the keys as one array.",
+        isStrict: true,
+      });
       if (options !== undefined) checkOptions(options, DELETE_MANY_OPTIONS);
       // A byte array is one key, although it is iterable.
       if (ArrayBuffer.isView(keys)) throw invalidOption("The list of keys", keys, "an array");
@@ -443,6 +455,12 @@ export class Store<Value = unknown> implements AsyncDisposable {
    * @returns The handle, with `list`, `entries` and `count`.
    */
   index(name: string): StoreIndex<Value> {
+    checkArguments(arguments, {
+      usage: "store.index(name)",
+      count: 1,
+      remedy: "Pass the terms to its list or get, and declare its fields when you open the store.",
+      isStrict: true,
+    });
     return new StoreIndex(this.keyspace.index(name), this.lifecycle);
   }
 

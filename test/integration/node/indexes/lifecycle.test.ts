@@ -169,6 +169,17 @@ it("keeps an index until it is dropped, so that two releases can run side by sid
   await eventually("equal replicas", async () => (await older.fleet.admin.verify()).verified);
 });
 
+it("a conflicting declaration leaves the running module bound", async () => {
+  const node = await openNode(QUICK);
+  const map = await openIndexed(node);
+  const other = { ...mapModule, indexes: { rank: ["owner"] }, command: vi.fn() };
+  const conflict = { code: "INDEX_CONFLICT", keyspace: "map", index: "rank" };
+  await expect(node.kv.openKeyspace("map", other)).rejects.toMatchObject(conflict);
+  await expect(node.kv.bindKeyspace("map", other)).rejects.toMatchObject(conflict);
+  await fillRanked(map, [1]);
+  expect(other.command).not.toHaveBeenCalled();
+});
+
 it("a new keyspace takes no indexes from a removed namesake in an outdated directory", async () => {
   const directory = vi.spyOn(LocalKeyspaces.prototype, "directory", "get");
   const configure = vi.spyOn(LocalShards.prototype, "configure");

@@ -1,6 +1,6 @@
 /** Reading declared indexes, and every kind of write that they have to follow. */
 import { expect, it, vi } from "vitest";
-import { defineModel, openStore } from "../../../../ts/index.ts";
+import { defineModel, openStore, type StoreIndex } from "../../../../ts/index.ts";
 import { range } from "../listing/support.ts";
 import { coreOf } from "../support/internals.ts";
 import { openNode, QUICK } from "../support/nodes.ts";
@@ -55,6 +55,69 @@ it("names the mistake in a declaration or a selector", async () => {
     [{ other: { fields: ["a"], uniqe: true } }, /Did you mean "unique"/],
   ] as const)
     await fails(openIndexed(node, indexes as never), "INVALID_OPTION", message);
+});
+
+it("refuses an undefined prefix, which would select every tenant", async () => {
+  const node = await openNode(QUICK);
+  const store = await openStore({ kv: node.kv, indexes: INDEXES });
+  const refusal = {
+    code: "INVALID_OPTION",
+    message: expect.stringContaining("prefix is undefined"),
+  };
+  const missing = { prefix: undefined } as never;
+  const handles = [(await openIndexed(node)).index("owner"), store.index("owner")];
+  for (const index of handles as StoreIndex[]) {
+    await expect(index.list(missing)).rejects.toMatchObject(refusal);
+    await expect(index.entries(missing).next()).rejects.toMatchObject(refusal);
+    await expect(index.count(missing)).rejects.toMatchObject(refusal);
+    expect(await index.count({ prefix: ["acme"], start: undefined })).toBe(0);
+  }
+});
+
+it("ignores no surplus argument or unknown option", async () => {
+  const { kv } = await openNode(QUICK);
+  const indexes = { n: { fields: ["n"], unique: true } } as const;
+  const Counter = defineModel({
+    initial: () => ({ n: 0 }),
+    commands: { add: (counter, by: number) => (counter.n += by) },
+    queries: { get: (counter) => counter.n },
+  });
+  const counters = await kv.openKeyspace("counters", Counter, { indexes });
+  const store = await openStore({ kv, indexes });
+  const calls: (readonly [receiver: object, method: string, ...args: unknown[]])[] = [
+    [kv, "createIndex", "store", "email", ["email"]],
+    [kv, "dropIndex", "store", "n"],
+    [kv, "listIndexes", "store"],
+    [counters, "at", "acme"],
+    [counters.at("a"), "add", 1, {}],
+    [counters, "queryMany", ["a"], "get", {}],
+    [store, "setMany", [["a", 1]], {}],
+    [store, "deleteMany", ["a"], {}],
+    ...[counters, store].flatMap((it) => [
+      [it, "index", "n"] as const,
+      [it.index("n"), "get", 1, {}] as const,
+      [it.index("n"), "status"] as const,
+      ...["list", "entries", "count"].map((method) => [it.index("n"), method, {}] as const),
+    ]),
+  ];
+  for (const [receiver, method, ...args] of calls) {
+    const fails = async (input: unknown[], message: RegExp) => {
+      const call = async () => {
+        const result = Reflect.get(receiver, method).apply(receiver, input);
+        return method === "entries" ? result.next() : result;
+      };
+      const error = { code: "INVALID_OPTION", message: expect.stringMatching(message) };
+      await expect(call(), method).rejects.toMatchObject(error);
+    };
+    for (const extra of [{ unique: true }, 1])
+      await fails([...args, extra], /takes no .*arguments/);
+    if (JSON.stringify(args.at(-1)) === "{}") await fails(args.with(-1, { timout: 1 }), /timout/);
+  }
+  expect(await kv.listIndexes("store")).toMatchObject([{ name: "n" }]);
+  expect([await store.count(), await counters.count()]).toEqual([0, 0]);
+  await expect(counters.command("a", { add: 1, spend: 1 } as never)).rejects.toThrow(
+    /has 2 names, "add" and "spend"/,
+  );
 });
 
 it("follows commands, transactions, alarms, expiry, bulk commands and clear", async () => {

@@ -3,11 +3,15 @@ import { expect, expectTypeOf, it } from "vitest";
 import {
   defineModel,
   defineValue,
+  type FieldOf,
   type HookOf,
   type KeyspaceOf,
   type ListEntry,
   openStore,
   type PrefixOf,
+  type RaftKVFunctions,
+  type Store,
+  type StoreOptions,
 } from "../../../../ts/index.ts";
 import { openNode } from "../support/nodes.ts";
 
@@ -149,6 +153,71 @@ it("indexes have the names, terms and query results of their model", async () =>
     // @ts-expect-error: a command is no query
     byPlace.entries({ query: "retire" });
   });
+});
+
+it("get needs a unique index and all of its terms", () => {
+  void (async (kv: RaftKVFunctions) => {
+    const indexes = { pair: { fields: ["tenant", "bytes"], unique: true } } as const;
+    const devices = await kv.openKeyspace("devices", Device, { indexes });
+    const found = await devices.index("pair").get(["acme", 1], { query: "bytes" });
+    expectTypeOf(found?.value).toEqualTypeOf<number | undefined>();
+    // @ts-expect-error: too few terms
+    devices.index("pair").get(["acme"]);
+    // @ts-expect-error: too few terms
+    devices.index("pair").get("acme", { query: "get" });
+    // @ts-expect-error: not unique
+    devices.index("place").get(["acme", "", new Date(0)]);
+  });
+  expectTypeOf<Parameters<Devices["index"]>[0]>().toEqualTypeOf<"place" | "serial">();
+});
+
+it("the indexes of the options join those of the model", async () => {
+  const { kv } = await openNode();
+  const devices = await kv.openKeyspace("devices", Device, { indexes: { bytes: ["bytes"] } });
+  await devices.at(["acme", 1]).report(7);
+  expect(await devices.index("bytes").count({ prefix: [7] })).toBe(1);
+  expect(await devices.index("place").count({ prefix: ["acme"] })).toBe(1);
+  expectTypeOf(devices).toExtend<Devices>();
+  void (async () => {
+    // @ts-expect-error: a misspelt index
+    devices.index("byte");
+    // @ts-expect-error: a term of another type
+    devices.index("bytes").count({ prefix: ["7"] });
+    const positional = await kv.bindKeyspace("devices", Device, null, {
+      indexes: { n: ["bytes"] },
+    });
+    positional.index("n");
+  });
+});
+
+it("a typed store's indexes name its fields", () => {
+  type User = { email: string; address: { city: string } };
+  void ((options: StoreOptions) => {
+    expectTypeOf(openStore<User>(options)).resolves.toEqualTypeOf<Store<User>>();
+    openStore<User>({ indexes: { city: ["address.city"] } });
+    expectTypeOf(openStore({ indexes: { any: ["thing"] } })).resolves.toEqualTypeOf<Store>();
+    // @ts-expect-error: a misspelt field
+    openStore<User>({ indexes: { email: ["emial"] } });
+  });
+  expectTypeOf<FieldOf<User>>().toEqualTypeOf<"email" | "address.city">();
+});
+
+it("a model's functions cannot be async", () => {
+  const initial = () => ({ n: 0 });
+  // @ts-expect-error: a command
+  defineModel({ initial, commands: { async add() {} } });
+  // @ts-expect-error: a query
+  defineModel({ initial, commands: {}, queries: { get: async (value) => value.n } });
+  const model = defineModel({
+    initial,
+    commands: {
+      parse: (_value, text: string) => JSON.parse(text),
+      fail(): never {
+        throw new Error("always");
+      },
+    },
+  });
+  expectTypeOf<ReturnType<KeyspaceOf<typeof model>["at"]>>().toHaveProperty("parse");
 });
 
 it("an index names only fields that can be terms", () => {

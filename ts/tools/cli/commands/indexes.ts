@@ -5,8 +5,9 @@ import {
   type IndexDetails,
   type IndexPageView,
 } from "../../../admin/indexes/types.ts";
-import type { Json } from "../../../admin/types.ts";
+import type { Json, KeysView } from "../../../admin/types.ts";
 import { pause } from "../../../base/flow/deadline.ts";
+import { DUPLICATES_MAX, KEYS_PER_DUPLICATE_MAX } from "../../../base/indexes/definition.ts";
 import { LIST_ENTRIES_MAX } from "../../../base/limits.ts";
 import { type Action, runAction } from "../actions.ts";
 import { type CliCommand, EXIT, type ExitCode, type Invocation, UsageError } from "../command.ts";
@@ -111,6 +112,12 @@ function report({ screen, json }: Invocation, details: IndexDetails): ExitCode {
       "The keys on each line have the same terms. Change or delete them, and repeat this command:",
     );
     for (const keys of duplicates) screen.line(keys.map(keyAsJson).join(" "));
+    if (duplicates.some((keys) => keys.length === KEYS_PER_DUPLICATE_MAX))
+      screen.line(
+        `A line has at most ${KEYS_PER_DUPLICATE_MAX} keys. \`raft-kv index query\` lists all keys with a term.`,
+      );
+    if (duplicates.length === DUPLICATES_MAX)
+      screen.line(`These are the first ${DUPLICATES_MAX} groups; more may follow.`);
   } else if (!isReady && details.progress === 1) {
     screen.line("`raft-kv index add` with the same fields checks for duplicates, and lists them.");
   }
@@ -217,7 +224,29 @@ async function addIndex(
     .finally(() => ended.abort())
     .catch(withOutcome);
   await showing;
-  return report(invocation, details);
+  const code = report(invocation, details);
+  if (await matchesNoKey(invocation, details))
+    invocation.errors.line(
+      `The index is empty: no key of ${keyspace} has ${fields.length > 1 ? "all of the fields" : "the field"} ${fields.join(", ")}. If a name is misspelt, drop the index and add it again.`,
+    );
+  return code;
+}
+
+/** Whether the keyspace has keys, and a built index has none of them. */
+async function matchesNoKey(
+  { server }: Invocation,
+  { keyspace, name: index, isReady, invalid }: IndexDetails,
+): Promise<boolean> {
+  if (!isReady || invalid > 0) return false;
+  try {
+    const page = await server.read<IndexPageView>("index/list", { keyspace, index, limit: 1 });
+    if (page.entries.length > 0) return false;
+    return (await server.read<KeysView>("keys", { keyspace, limit: 1 })).keys.length > 0;
+  } catch (error) {
+    // The index has been added, so a failed hint must not fail the command.
+    if (error instanceof CallFailed) return false;
+    throw error;
+  }
 }
 
 /** Shows a build's progress until `ended`. @throws if the node stops answering */
