@@ -2,8 +2,10 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import type { MemberPlan } from "../../shard/protocol/transaction-messages.ts";
+import { type Duplicate, uniqueViolation } from "../../shard/protocol/unique-terms.ts";
+import { commandError } from "../call.ts";
 import { Admission } from "./admission.ts";
-import { BatchRefusals, type Part, type Refused } from "./batch-refusals.ts";
+import { BatchRefusals, type Expected, type Part, type Refused } from "./batch-refusals.ts";
 import type { Ticket } from "./call-order.ts";
 import { type Batched, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
@@ -17,6 +19,8 @@ const LOST_BATCHES_MAX = 3;
 const ATTEMPTS_MAX = 3;
 /** Refusals that depend on each other across shards take a dry run each to find. */
 const DRY_RUNS_MAX = 8;
+/** Duplicates that depend on other refusals take an attempt each to find. */
+const DUPLICATE_ATTEMPTS_MAX = 8;
 
 /**
  * Why a transaction makes another attempt. `regrouped`: its own part met no obstacle, but its batch
@@ -168,8 +172,6 @@ export class BatchMember implements Batched {
   }
 }
 
-type Suspects = ReadonlyMap<BatchMember, PlannedKey>;
-
 /**
  * Concatenates transactions key by key. Every key sees them in the same order, so committing the
  * whole is equivalent to committing one after the other. It commits as one transaction, without the
@@ -183,10 +185,10 @@ export class BatchCommit implements Commit {
   private readonly refusals: BatchRefusals<BatchMember>;
   private listsMembers: boolean;
 
-  /** `suspects` are given for the rounds that follow a refusal. */
-  constructor(suspects?: Suspects) {
-    this.refusals = new BatchRefusals(this.members, this.parts, suspects ?? new Map());
-    this.listsMembers = suspects !== undefined;
+  /** `expected` is given for the rounds that follow a refusal. */
+  constructor(expected?: Expected<BatchMember>) {
+    this.refusals = new BatchRefusals(this.members, this.parts, expected);
+    this.listsMembers = expected !== undefined;
   }
 
   get keys(): readonly PlannedKey[] {
@@ -194,7 +196,8 @@ export class BatchCommit implements Commit {
   }
 
   get isShared(): boolean {
-    return this.members.length > 1 || this.refusals.suspects.size > 0;
+    const { suspects, duplicates } = this.refusals;
+    return this.members.length > 1 || suspects.size + duplicates.size > 0;
   }
 
   /** The merged state of a key. */
@@ -244,6 +247,14 @@ export class BatchCommit implements Commit {
     return this.isShared && this.listsMembers ? this.refusals.membersOf(requests) : undefined;
   }
 
+  expectedDuplicates(): number[] | undefined {
+    return this.refusals.expectedDuplicates();
+  }
+
+  correctDuplicates(found: readonly Duplicate[]): void {
+    this.refusals.correctDuplicates(found);
+  }
+
   recordIds(): void {
     this.distribute();
     const refused = this.refusals.find();
@@ -269,14 +280,16 @@ export class BatchCommit implements Commit {
     limit: TimeLimit,
     reservation?: Reservation,
     attempts = 1,
+    corrections = 0,
   ): Promise<void> {
     if (this.members.length === 0) return;
     this.listsMembers ||= committer.canRefuseMembers;
     let next: Reservation | AttemptFailure;
     try {
       const failure = await committer.attempt(this, limit, reservation);
-      if (failure !== "outdated" || attempts === ATTEMPTS_MAX || !this.isMisjudged())
-        return this.settle(failure);
+      if (this.refusals.hasOtherDuplicates) corrections++;
+      const isLast = attempts - corrections >= ATTEMPTS_MAX || corrections > DUPLICATE_ATTEMPTS_MAX;
+      if (failure !== "outdated" || isLast || !this.isMisjudged()) return this.settle(failure);
       for (const member of this.members) member.mayCommit = false;
       const unanimous = this.refusals.findUnanimous();
       if (unanimous !== undefined) return this.refuse(unanimous);
@@ -285,8 +298,11 @@ export class BatchCommit implements Commit {
       return this.fail(error);
     }
     if (typeof next === "string") return this.settle(next);
-    const rehearsed = await this.rehearse(committer, limit, next);
-    await rehearsed?.run(committer, limit, next, attempts + 1);
+    const rehearsed =
+      corrections === DUPLICATE_ATTEMPTS_MAX
+        ? this.cutAt(Math.max(1, this.refusals.firstSurprise()))
+        : await this.rehearse(committer, limit, next);
+    await rehearsed?.run(committer, limit, next, attempts + 1, corrections);
     next.release();
   }
 
@@ -307,7 +323,7 @@ export class BatchCommit implements Commit {
     limit: TimeLimit,
     reservation: Reservation,
   ): Promise<BatchCommit | undefined> {
-    let batch = merge(this.members, this.refusals.nextSuspects());
+    let batch = merge(this.members, this.refusals.next());
     for (let runs = 1; batch.isShared; runs++) {
       try {
         const failure = await committer.rehearse(batch, limit, reservation);
@@ -316,9 +332,9 @@ export class BatchCommit implements Commit {
         return void batch.fail(error);
       }
       const { members, refusals } = batch;
-      if (!batch.isMisjudged()) return merge(members, refusals.suspects);
+      if (!batch.isMisjudged()) return merge(members, refusals);
       if (runs === DRY_RUNS_MAX) return batch.cutAt(Math.max(1, refusals.firstSurprise()));
-      batch = merge(members, refusals.nextSuspects());
+      batch = merge(members, refusals.next());
     }
     return batch;
   }
@@ -329,7 +345,7 @@ export class BatchCommit implements Commit {
       member.history.batchMax = Math.max(DRY_RUNS_MAX, end);
       member.settle("regrouped");
     }
-    return merge(this.members.slice(0, end), this.refusals.nextSuspects());
+    return merge(this.members.slice(0, end), this.refusals.next());
   }
 
   private refuse(refused: ReadonlyMap<BatchMember, Refused<BatchMember>>): void {
@@ -344,6 +360,10 @@ export class BatchCommit implements Commit {
     if (failure === null) {
       this.distribute();
       this.refuse(this.refusals.find());
+      for (const member of this.members) {
+        const gain = this.refusals.duplicates.get(member);
+        if (gain) member.fail(commandError(uniqueViolation(gain), { keyspace: gain.keyspace }));
+      }
     }
     if (failure === null || !this.isShared)
       for (const member of this.members) member.settle(failure);
@@ -360,7 +380,13 @@ export class BatchCommit implements Commit {
     for (const key of this.isShared ? [] : (this.members[0]?.keys ?? []))
       key.thrownBy = this.find(key)?.thrownBy;
     if (isUnknown || !this.isShared) for (const member of this.members) member.fail(error);
-    else this.regroup("regrouped", false);
+    else {
+      // Only drafts keep the home shard from naming a duplicate, so the others need not go alone.
+      const isViolation = error instanceof RaftKVError && error.code === "UNIQUE_VIOLATION";
+      const drafted = isViolation ? this.members.filter(({ hasReads }) => hasReads) : [];
+      for (const { history } of drafted) history.stopBatching();
+      this.regroup("regrouped", drafted.length > 0);
+    }
   }
 
   /** Lets all members try again after a shard's failure, which is no transaction's fault. */
@@ -480,8 +506,8 @@ export class CommitBatches {
   }
 }
 
-function merge(members: readonly BatchMember[], suspects?: Suspects): BatchCommit {
-  const batch = new BatchCommit(suspects);
+function merge(members: readonly BatchMember[], expected?: Expected<BatchMember>): BatchCommit {
+  const batch = new BatchCommit(expected);
   for (const member of members) if (!member.isWithdrawn) batch.add(member);
   return batch;
 }

@@ -1,6 +1,7 @@
 /** Tracks which transactions of a batch are refused, and whether all shards agree on that. */
 import { isRefusal, type PackedAnswer } from "../../replica/machine/result.ts";
 import type { MemberPlan, OperationRange } from "../../shard/protocol/transaction-messages.ts";
+import type { Duplicate, Gain } from "../../shard/protocol/unique-terms.ts";
 import type { PlannedKey } from "./plan.ts";
 
 /** A transaction in a batch. */
@@ -25,6 +26,14 @@ export interface Refused<M> {
   readonly answer: PackedAnswer;
 }
 
+/** The refusals that a round expects, because an earlier one found them. */
+export interface Expected<M> {
+  /** The key on which each suspect is expected to fail. */
+  readonly suspects: ReadonlyMap<M, PlannedKey>;
+  /** The unique term that each duplicate is expected to find taken. */
+  readonly duplicates: ReadonlyMap<M, Gain>;
+}
+
 /**
  * The refusals in one attempt or dry run of a batch.
  *
@@ -32,10 +41,15 @@ export interface Refused<M> {
  * Any other member must pass. A *suspect*, which an earlier round found refused, is sent only to the
  * key that refused it, and must be refused again. If all that holds, the shards have staged exactly
  * what running the members one after the other would.
+ *
+ * A *duplicate* violates a unique index, which only the home shard can tell. It must pass on all its
+ * shards, which then undo it.
  */
-export class BatchRefusals<M extends Member> {
-  /** The key on which each suspect is expected to fail. */
+export class BatchRefusals<M extends Member> implements Expected<M> {
   readonly suspects: ReadonlyMap<M, PlannedKey>;
+  readonly duplicates: ReadonlyMap<M, Gain>;
+  /** Set if the home shard has found other duplicates. */
+  private corrected: ReadonlyMap<M, Gain> | undefined;
   private readonly members: readonly M[];
   /** By merged key. */
   private readonly parts: ReadonlyMap<PlannedKey, readonly Part<M>[]>;
@@ -48,11 +62,12 @@ export class BatchRefusals<M extends Member> {
   constructor(
     members: readonly M[],
     parts: ReadonlyMap<PlannedKey, readonly Part<M>[]>,
-    suspects: ReadonlyMap<M, PlannedKey>,
+    expected: Expected<M> | undefined,
   ) {
     this.members = members;
     this.parts = parts;
-    this.suspects = suspects;
+    this.suspects = expected?.suspects ?? new Map();
+    this.duplicates = expected?.duplicates ?? new Map();
   }
 
   /** As `Commit.membersOf`. */
@@ -69,10 +84,25 @@ export class BatchRefusals<M extends Member> {
       return ranges;
     });
     return rangesByRequest.map((ranges) =>
-      this.members
-        .filter((member) => ranges.has(member))
-        .map((member) => [this.mustPass(member), ranges.get(member) as OperationRange[]]),
+      this.members.flatMap((member, place): MemberPlan[] => {
+        const own = ranges.get(member);
+        return own === undefined ? [] : [[this.mustPass(member), own, place]];
+      }),
     );
+  }
+
+  /** As `Commit.expectedDuplicates`. */
+  expectedDuplicates(): number[] | undefined {
+    if (this.members.some(({ hasReads }) => hasReads)) return undefined;
+    return this.members.flatMap((member, place) => (this.duplicates.has(member) ? place : []));
+  }
+
+  correctDuplicates(found: readonly Duplicate[]): void {
+    this.corrected = new Map(found.map(([place, gain]) => [this.members[place] as M, gain]));
+  }
+
+  get hasOtherDuplicates(): boolean {
+    return this.corrected !== undefined;
   }
 
   /** The refusals among the results so far. */
@@ -100,17 +130,28 @@ export class BatchRefusals<M extends Member> {
   /** The index of the first member with an unexpected outcome, or -1. Those before it are exact. */
   firstSurprise(): number {
     const refused = this.find();
-    return this.members.findIndex((member) => this.mustPass(member) === refused.has(member));
+    const { duplicates, corrected = duplicates } = this;
+    return this.members.findIndex(
+      (member) =>
+        this.mustPass(member) === refused.has(member) ||
+        corrected.has(member) !== duplicates.has(member),
+    );
   }
 
-  /** The suspects of the next round. */
-  nextSuspects(): Map<M, PlannedKey> {
-    const refused = [...this.find()].filter(([member]) => !this.confined.has(member));
-    return new Map(refused.map(([member, { part }]) => [member, part.key]));
+  /** What the next round expects. */
+  next(): Expected<M> {
+    const refused = this.find();
+    const suspects = [...refused].filter(([member]) => !this.confined.has(member));
+    const duplicates = [...(this.corrected ?? this.duplicates)];
+    return {
+      suspects: new Map(suspects.map(([member, { part }]) => [member, part.key])),
+      duplicates: new Map(duplicates.filter(([member]) => !refused.has(member))),
+    };
   }
 
   private mustPass(member: M): boolean | null {
     if (this.suspects.has(member)) return false;
+    if (this.duplicates.has(member)) return true;
     return member.hasReads || (this.sent.get(member) ?? 0) > 1 ? true : null;
   }
 

@@ -11,9 +11,9 @@ import type {
   Operation,
   Participant,
   PrepareRequest,
+  RelayedTerms,
   TransactionReply,
 } from "../../shard/protocol/transaction-messages.ts";
-import type { Gain } from "../../shard/protocol/unique-terms.ts";
 import { type CallTarget, CONVERTING_GROUP, callError, withOutcome } from "../call.ts";
 import type { CommandSender } from "../write/commands.ts";
 import { CommitBatches, type Committer, type RetryCause } from "./batch-commit.ts";
@@ -185,7 +185,11 @@ export class Coordinator implements Committer {
     const members = commit.membersOf?.(shards.map(({ keys }) => keys));
     const sent = shards.map(({ group, keys }, at) => {
       const options = { isShared: true, ...reservation.fieldFor(group) };
-      const message = { type: "dryRun", ...contentOf(keys, members?.[at]), ...options } as const;
+      const message = {
+        type: "dryRun",
+        ...contentOf(commit, keys, members?.[at]),
+        ...options,
+      } as const;
       return this.router.send(group, message, bytesOf(keys));
     });
     const replies = await limit.wait(Promise.all(sent));
@@ -297,7 +301,7 @@ export class Coordinator implements Committer {
       request,
       home,
       relaysGains: true,
-      ...contentOf(keys, members),
+      ...contentOf(attempt.commit, keys, members),
       waits,
     } as const;
     const vote = this.router.send(group, attempt.withOptions(group, message), bytesOf(keys));
@@ -305,7 +309,7 @@ export class Coordinator implements Committer {
     const reply = await vote;
     if (reply.type !== "done") return reply;
     attempt.reservation?.extend();
-    if (reply.gains !== undefined) attempt.gains = [...(attempt.gains ?? []), ...reply.gains];
+    if (reply.gains !== undefined) attempt.relay(reply);
     attempt.participants.push([route, hash, reply.position as number]);
     distribute(reply, keys);
     return reply;
@@ -317,16 +321,16 @@ export class Coordinator implements Committer {
     keys: readonly PlannedKey[],
     limit: TimeLimit,
   ): Promise<AttemptFailure | null> {
-    const { request, home, participants, gains } = attempt;
+    const { request, home, participants, terms } = attempt;
     const acknowledged = this.client.local.acknowledged();
     const message: DecideRequest = {
       type: "decide",
       request,
       acknowledged,
       home,
-      ...contentOf(keys, attempt.commit.membersOf?.([keys])?.[0]),
+      ...contentOf(attempt.commit, keys, attempt.commit.membersOf?.([keys])?.[0]),
       participants,
-      ...(gains && { gains }),
+      ...terms,
     };
     const target = targetOf(keys);
     limit.check();
@@ -347,6 +351,8 @@ export class Coordinator implements Committer {
       const isFinal = reply?.type === "retry" || reply?.type === "failed";
       if (reply !== undefined && (isFinal || !isInDoubt)) {
         attempt.mayCommit = false;
+        if (reply.type === "retry" && reply.duplicates)
+          attempt.commit.correctDuplicates?.(reply.duplicates);
         return this.failureOf(reply, keys);
       }
       if (reply?.type === "badStamp") throw callError("SESSION_EXPIRED", "unknown", target);
@@ -429,8 +435,7 @@ class Attempt {
   /** The prepares that were sent. */
   readonly votes: { route: number; hash: number; vote: Promise<TransactionReply> }[] = [];
   readonly participants: Participant[] = [];
-  /** The unique terms that their keys gain. */
-  gains: readonly Gain[] | undefined;
+  terms: RelayedTerms | undefined;
   /** Whether a decision was sent and not refused. Only the home shard may abort the attempt then. */
   mayCommit = false;
 
@@ -444,6 +449,14 @@ class Attempt {
     this.request = client.reserve();
     this.reservation = reservation;
     this.commit = commit;
+  }
+
+  /** Keeps a participant's unique terms for the decision. */
+  relay({ gains = [], termChanges = [] }: RelayedTerms): void {
+    this.terms = {
+      gains: [...(this.terms?.gains ?? []), ...gains],
+      termChanges: [...(this.terms?.termChanges ?? []), ...termChanges],
+    };
   }
 
   /** Completes a prepare or decision for a group. */
@@ -461,14 +474,17 @@ function plansOf(keys: readonly PlannedKey[]): ReturnType<PlannedKey["toPlan"]>[
 
 /** The fields of a request that say what to run. */
 function contentOf(
+  commit: Commit,
   keys: readonly PlannedKey[],
   members: readonly MemberPlan[] | undefined,
-): Pick<KeyedRequest, "keys" | "members"> {
+): Pick<KeyedRequest, "keys" | "members" | "duplicates"> {
   if (members === undefined) return { keys: plansOf(keys) };
   const last = keys.at(-1) as PlannedKey;
+  const duplicates = commit.expectedDuplicates?.();
   return {
     keys: [...plansOf(keys.slice(0, -1)), last.toPlan([...last.operations, GUARD])],
     members,
+    ...(duplicates && { duplicates }),
   };
 }
 

@@ -18,6 +18,7 @@ import type {
   MemberPlan,
   Operation,
 } from "../../shard/protocol/transaction-messages.ts";
+import type { Duplicate } from "../../shard/protocol/unique-terms.ts";
 import { commandError, queryError } from "../call.ts";
 
 /** Approximate message bytes of an operation besides its argument. */
@@ -45,6 +46,10 @@ export interface Commit {
   readonly isShared?: boolean;
   /** Lists its transactions for requests that are sent together, each given by its keys. */
   membersOf?(requests: readonly (readonly PlannedKey[])[]): MemberPlan[][] | undefined;
+  /** As in a request with `members`. */
+  expectedDuplicates?(): number[] | undefined;
+  /** Takes the home shard's correction of them. */
+  correctDuplicates?(found: readonly Duplicate[]): void;
   /** Gives the idempotency keys their operations, once all other results are known. */
   recordIds?(): void;
   /** Asked just before the decision is sent. */

@@ -14,6 +14,7 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
   const isMember = !isClientNode(caller.node);
   if (!isBelow(it.turn ?? 0, NUMBER_END)) return false;
   if (it.members !== undefined && !isList(it.members, isMemberPlan)) return false;
+  if (!isList(it.duplicates ?? [], isPlace)) return false;
   switch (it.type) {
     case "reserve":
       return it.turn !== undefined && areKeys(it.keys);
@@ -31,7 +32,8 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
         isHome(it.home) &&
         areKeys(it.keys) &&
         isList(it.participants, isParticipant) &&
-        areGains(it.gains ?? [])
+        areGains(it.gains ?? []) &&
+        areTermChanges(it.termChanges ?? [])
       );
     case "probe":
       return isMember;
@@ -77,6 +79,19 @@ function areGains(value: unknown): boolean {
     return isNamed && isTerm && isKey(key) && isBelow(hash, HASH_END);
   };
   return Array.isArray(value) && [...value].every(isGain);
+}
+
+function areTermChanges(value: unknown): boolean {
+  const isChange = (given: unknown) => {
+    const { place, keyspace, key, before, after } = Object(given) as Record<string, unknown>;
+    const hasTerms = isList(before, (term) => typeof term === "string") && areGains(after);
+    return isPlace(place) && typeof keyspace === "string" && isKey(key) && hasTerms;
+  };
+  return Array.isArray(value) && [...value].every(isChange);
+}
+
+function isPlace(value: unknown): boolean {
+  return isBelow(value, WORD_END);
 }
 
 /** `every` would skip the holes of a sparse array. */

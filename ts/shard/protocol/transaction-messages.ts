@@ -4,7 +4,7 @@
  */
 import type { Key } from "../../base/codec/key.ts";
 import type { PackedAnswer } from "../../replica/machine/result.ts";
-import type { Gain, ProbeReply, ProbeRequest } from "./unique-terms.ts";
+import type { Duplicate, Gain, ProbeReply, ProbeRequest, TermChange } from "./unique-terms.ts";
 
 /** Identifies an attempt as a request of its coordinator's session. */
 export type AttemptId = readonly [node: number, incarnation: number, request: number];
@@ -29,9 +29,21 @@ export type OperationRange = readonly [key: number, from: number, end: number];
 
 /**
  * One transaction in a shared request. `mustPass` is the outcome that other shards rely on, or
- * `null` if the leader is free to accept or refuse it.
+ * `null` if the leader is free to accept or refuse it. `place` is its index in the batch.
  */
-export type MemberPlan = readonly [mustPass: boolean | null, ranges: readonly OperationRange[]];
+export type MemberPlan = readonly [
+  mustPass: boolean | null,
+  ranges: readonly OperationRange[],
+  place: number,
+];
+
+/** What participants do to unique indexes. The coordinator relays it to the home shard. */
+export interface RelayedTerms {
+  /** The terms that they have marked. */
+  readonly gains?: readonly Gain[];
+  /** Only for requests with `duplicates`. */
+  readonly termChanges?: readonly TermChange[];
+}
 
 /** Optional fields of a request with keys. */
 interface KeyedOptions {
@@ -47,6 +59,11 @@ interface KeyedOptions {
    * changes nothing and has its refusal among the results. Other operations do not run.
    */
   readonly members?: readonly MemberPlan[];
+  /**
+   * The places of the batch's members that must violate a unique index. Leaders run them and undo
+   * them. Absent if the batch has drafts, whose terms belong to no single member.
+   */
+  readonly duplicates?: readonly number[];
 }
 
 /** Queues for keys, and holds them for the caller's further requests. Repeating it is harmless. */
@@ -85,15 +102,13 @@ export interface PrepareRequest extends KeyedOptions {
 }
 
 /** Commits the attempt on its home shard. */
-export interface DecideRequest extends KeyedOptions {
+export interface DecideRequest extends KeyedOptions, RelayedTerms {
   readonly type: "decide";
   readonly request: number;
   readonly acknowledged: number;
   readonly home: Home;
   readonly keys: readonly KeyPlan[];
   readonly participants: readonly Participant[];
-  /** The unique terms that the participants' keys gain. */
-  readonly gains?: readonly Gain[];
 }
 
 /** Removes an intent. Only members may send a commit, or name another node's attempt. */
@@ -157,6 +172,7 @@ export type TransactionReply =
       readonly position?: number;
       /** The unique terms that a prepare has marked, and that the home shard must check. */
       readonly gains?: readonly Gain[];
+      readonly termChanges?: readonly TermChange[];
       /** To `recover`: the intents that commit. Absent if the attempt has aborted. */
       readonly participants?: readonly Participant[];
     }
@@ -166,6 +182,8 @@ export type TransactionReply =
       readonly culprits?: readonly Culprit[];
       /** Set if one of the `members` had another outcome than it must. Only refusals are filled in. */
       readonly results?: readonly PackedAnswer[];
+      /** The members that violate a unique index, if they are not those that the request named. */
+      readonly duplicates?: readonly Duplicate[];
     }
   | ProbeReply
   /** To `reserve`: it keeps its place in the queues if it is repeated at once. */

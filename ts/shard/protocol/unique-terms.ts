@@ -19,6 +19,17 @@ export interface Gain {
   readonly hash: number;
 }
 
+/** A key's terms before and after one transaction of a batch. */
+export interface TermChange extends Pick<Gain, "keyspace" | "key"> {
+  /** The transaction's index in its batch. */
+  readonly place: number;
+  readonly before: readonly UniqueTerm[];
+  readonly after: readonly Gain[];
+}
+
+/** A transaction of a batch, and a term that it would duplicate. */
+export type Duplicate = readonly [place: number, gain: Gain];
+
 /** Asks a shard whether any of its keys has, or is about to have, the terms of a writer's gains. */
 export interface ProbeRequest {
   readonly type: "probe";

@@ -25,10 +25,12 @@ import {
   retryFor,
   type TransactionReply,
 } from "../../protocol/transaction-messages.ts";
+import type { TermChange } from "../../protocol/unique-terms.ts";
 import type { QueryExpiry } from "../expiry/expiry.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
 import { type CommandEnvironment, type Draft, type Savepoint, StagedKey } from "./staged-key.ts";
+import { termChangeOf } from "./term-changes.ts";
 
 /** The length of the signature on a client's draft. */
 const SIGNATURE_BYTES = 32;
@@ -63,6 +65,8 @@ export class Evaluation {
   readonly drafts: DraftReply[] = [];
   /** In a request with `members`, the index of each key's first result. */
   readonly firstResults: number[] = [];
+  /** In a request with `duplicates`, what its members do to the unique terms of each key. */
+  readonly termChanges = new Map<StagedKey, TermChange[]>();
   readonly environment: CommandEnvironment;
   readonly isClient: boolean;
   private refusals: Map<string, PackedAnswer> | undefined;
@@ -70,6 +74,11 @@ export class Evaluation {
   constructor(environment: CommandEnvironment, isClient: boolean) {
     this.environment = environment;
     this.isClient = isClient;
+  }
+
+  /** The results with only the refusals filled in. */
+  onlyRefusals(): PackedAnswer[] {
+    return this.results.map((answer) => (isRefusal(answer) ? answer : NO_RESULT));
   }
 
   /** Packs and counts a result. Equal refusals share one object, which is encoded once. */
@@ -194,27 +203,42 @@ export class Evaluator {
     if (culprits.length > 0) return null;
     const refused: Culprit[] = [];
     let [isAsExpected, isExact] = [true, true];
-    for (const [mustPass, ranges] of request.members ?? []) {
+    const duplicates = request.duplicates && new Set(request.duplicates);
+    for (const [mustPass, ranges, place] of request.members ?? []) {
       const savepoints = new Map<StagedKey, Savepoint>();
       const outcome = this.runMember(request.keys, ranges, savepoints, evaluation);
       if (outcome !== null && "type" in outcome) return outcome;
       isAsExpected &&= mustPass !== (outcome !== null);
-      if (outcome !== null) refused.push(outcome);
+      const isKept = outcome === null && duplicates?.has(place) !== true;
+      const [at, from] = ranges[0] ?? [0];
+      if (!isKept) refused.push(outcome ?? [at, from ?? 0]);
       for (const [key, savepoint] of savepoints) {
-        if (outcome === null) used.add(key);
+        if (outcome === null && duplicates) this.recordTerms(evaluation, key, savepoint, place);
+        if (isKept) used.add(key);
         else if (!this.rollBack(key, savepoint)) isExact = false;
       }
     }
     if (!isExact) return { type: "retry", reason: "outdated", culprits: refused };
     if (request.type === "dryRun") return null;
-    if (!isAsExpected) {
-      const refusals = results.map((answer) => (isRefusal(answer) ? answer : NO_RESULT));
-      return { type: "retry", reason: "outdated", results: refusals };
-    }
+    if (!isAsExpected)
+      return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals() };
     for (const key of keys) evaluation.bytes += key.bytes;
     if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
     for (const key of used) this.renewTtl(key);
     return keys.some(({ isWrite }) => isWrite) ? this.hookBacklogFailure() : null;
+  }
+
+  private recordTerms(
+    { termChanges }: Evaluation,
+    key: StagedKey,
+    since: Savepoint,
+    place: number,
+  ): void {
+    const change = termChangeOf(this.context.unique, key, since, place);
+    if (change === null) return;
+    const changes = termChanges.get(key) ?? [];
+    changes.push(change);
+    termChanges.set(key, changes);
   }
 
   /** Returns the operation that was refused, or the failure of the whole request, or `null`. */

@@ -30,12 +30,12 @@ import {
   type PrepareRequest,
   QUEUED,
   type RecoverRequest,
+  type RelayedTerms,
   type ResolveRequest,
   retryFor,
   type TransactionReply,
   UNKNOWN,
 } from "../../protocol/transaction-messages.ts";
-import type { Gain } from "../../protocol/unique-terms.ts";
 import type { TransactionPeers } from "../shard-context.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
 import type { PutGate } from "../write/put-gate.ts";
@@ -47,7 +47,7 @@ import { type Pause, type PauseKind, Pauses } from "./pauses.ts";
 import { attemptOf, PendingRequest, replyTo, sizeOf, tooHeavy } from "./pending-request.ts";
 import { Reservations } from "./reservations.ts";
 import type { StagedKey } from "./staged-key.ts";
-import { failureOfGains, markTerms, NO_GAINS } from "./staged-terms.ts";
+import { checkTerms, markTerms } from "./staged-terms.ts";
 
 /** How often a shard with unfinished transactions checks their deadlines. */
 const CHECK_INTERVAL_MS = 100;
@@ -501,28 +501,27 @@ export class ShardTransactions {
     const { unique } = this.context;
     const writer = attemptName(attemptOf(pending.caller, request.request));
     pending.isStaged = true;
-    const own = markTerms(unique, writer, pending.hold as KeyHold, evaluation.keys, request);
-    if (request.type === "decide") {
-      const gains = request.gains === undefined ? own : [...own, ...request.gains];
-      this.checkTerms(pending, writer, gains, () => this.decide(pending, request, evaluation));
-    } else if (request.relaysGains === true) this.prepare(pending, request, evaluation, own);
-    else this.checkTerms(pending, writer, own, () => this.prepare(pending, request, evaluation));
+    const own = markTerms(unique, writer, pending.hold as KeyHold, evaluation, request);
+    const check = () => checkTerms(unique, writer, own, request, evaluation);
+    if (request.type === "decide")
+      this.afterCheck(pending, check(), () => this.decide(pending, request, evaluation));
+    else if (request.relaysGains === true) this.prepare(pending, request, evaluation, own);
+    else this.afterCheck(pending, check(), () => this.prepare(pending, request, evaluation));
   }
 
   /** Calls `proceed` if the terms are free. After contention, the coordinator backs off and retries. */
-  private checkTerms(
+  private afterCheck(
     pending: PendingRequest,
-    writer: string,
-    gains: readonly Gain[],
+    check: Promise<TransactionReply | null> | null,
     proceed: () => void,
   ): void {
     const { unique } = this.context;
     const { epoch } = unique;
-    if (gains.length === 0) {
+    if (check === null) {
       proceed();
       return;
     }
-    void failureOfGains(unique, writer, gains).then((found) =>
+    void check.then((found) =>
       this.later(() => {
         if (!this.pending.has(pending) || pending.isProposed) return;
         const failure = found ?? (epoch === unique.epoch ? null : retryFor("outdated"));
@@ -568,7 +567,7 @@ export class ShardTransactions {
     pending: PendingRequest,
     request: PrepareRequest,
     evaluation: Evaluation,
-    gains: readonly Gain[] = NO_GAINS,
+    terms?: RelayedTerms,
   ): void {
     const { keys: staged, results, bytes } = evaluation;
     const { epoch } = this.context.unique;
@@ -586,13 +585,7 @@ export class ShardTransactions {
       const recoverAt = since + RECOVERY_DELAY_MS + 4 * this.context.queues.inFlight.commitMs;
       this.intents.add({ attempt, position, home, hold, staged, bytes, epoch, since, recoverAt });
       pending.hold = null;
-      this.finish(pending, {
-        type: "done",
-        results,
-        position,
-        bytes,
-        ...(gains.length > 0 && { gains }),
-      });
+      this.finish(pending, { type: "done", results, position, bytes, ...terms });
     });
   }
 

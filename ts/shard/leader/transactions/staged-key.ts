@@ -42,7 +42,7 @@ export type Draft = readonly [
 /** A key's terms in the unique indexes. */
 export interface StagedTerms {
   readonly committed: readonly UniqueTerm[];
-  /** Set by `StagedKey.finish`. */
+  /** Those of the staged value. A draft's are known only after `StagedKey.finish`. */
   staged: readonly UniqueTerm[];
   /** Those after each command. */
   readonly passed: Set<UniqueTerm>;
@@ -68,6 +68,7 @@ export interface Savepoint {
   readonly size: number;
   readonly ends: number;
   readonly chunked: ChunkedValue | null;
+  readonly terms: readonly UniqueTerm[] | undefined;
 }
 
 /** Approximate log bytes of a mutation besides its key and content. */
@@ -195,8 +196,10 @@ export class StagedKey {
     this.load += runner.load;
     try {
       const [change, content] = this.advance(next, runner);
-      if (this.terms !== null)
-        for (const term of this.unique.termsOf(next)) this.terms.passed.add(term);
+      if (this.terms !== null) {
+        this.terms.staged = this.unique.termsOf(next);
+        for (const term of this.terms.staged) this.terms.passed.add(term);
+      }
       const event = isObserved ? ([encodedArgument, encodeResult(result)] as const) : null;
       this.add([change, content, this.size, encodeExpiryField(this.ends, this.alarms), event]);
       return result;
@@ -207,7 +210,7 @@ export class StagedKey {
 
   savepoint(): Savepoint {
     const { steps, load, size, ends, chunked } = this;
-    return { steps, stepCount: steps.length, load, size, ends, chunked };
+    return { steps, stepCount: steps.length, load, size, ends, chunked, terms: this.terms?.staged };
   }
 
   /**
@@ -217,6 +220,7 @@ export class StagedKey {
   rollBack(savepoint: Savepoint, reload: () => CachedKey): boolean {
     const { steps, stepCount, load, size, ends, chunked } = savepoint;
     [this.load, this.size, this.ends] = [load, size, ends];
+    if (this.terms !== null) this.terms.staged = savepoint.terms ?? [];
     if (chunked !== null && !this.isShared) {
       if (this.chunked === chunked) this.value = chunked.revert();
       return this.chunked === chunked && this.steps === steps && steps.length === stepCount;

@@ -4,6 +4,7 @@ import { ENDED, within } from "../../../base/flow/deadline.ts";
 import { packAnswer } from "../../../replica/machine/result.ts";
 import {
   type KeyedRequest,
+  type RelayedTerms,
   retryFor,
   type TransactionReply,
 } from "../../protocol/transaction-messages.ts";
@@ -14,51 +15,88 @@ import {
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
+import type { Evaluation } from "./evaluation.ts";
 import type { KeyHold } from "./key-locks.ts";
-import type { StagedKey } from "./staged-key.ts";
+import { findDuplicates } from "./term-changes.ts";
 
 /** The longest that a request holds its keys for the check of its terms. */
 const CHECK_MS_MAX = 1_000;
 
-export const NO_GAINS: readonly Gain[] = [];
+const NO_TERMS: RelayedTerms = {};
 
 /**
- * Marks the terms that the staged keys gain until `hold` is released, and returns those gains.
+ * Marks the terms that the staged keys gain until `hold` is released, and returns them.
  *
- * Only a transaction's final state must be unique. A shared request has a state after each of its
- * transactions, so every term that a key has had must be free, and none counts as given up. If that
- * fails, the transactions run alone.
+ * Only a transaction's final state must be unique, but a shared request has a state after each of its
+ * transactions. With `duplicates`, the home shard follows the changed keys through these states, so
+ * probes skip them. Otherwise every term that a key has had must be free, and none counts as given up.
  */
 export function markTerms(
   unique: UniqueTerms,
   writer: string,
   hold: KeyHold,
-  keys: readonly StagedKey[],
-  { isShared = false }: Pick<KeyedRequest, "isShared">,
-): readonly Gain[] {
-  if (!unique.isAny) return NO_GAINS;
+  { keys, termChanges }: Evaluation,
+  { isShared = false, duplicates }: KeyedRequest,
+): RelayedTerms {
+  if (!unique.isAny) return NO_TERMS;
   const losses = new Map<KeyIdentity, readonly UniqueTerm[]>();
-  const gains = keys.flatMap(({ cached, terms }) => {
-    if (terms === null) return [];
-    const { committed, staged, passed } = terms;
+  const gains = keys.flatMap((key) => {
+    if (key.terms === null) return [];
+    const { committed, staged, passed } = key.terms;
+    const changes = termChanges.get(key);
     const lost = isShared ? [] : committed.filter((term) => !staged.includes(term));
-    losses.set(keyIdentity(cached.key as Key), lost);
-    return unique.gainsOf(cached, committed, isShared ? new Set([...passed, ...staged]) : staged);
+    losses.set(keyIdentity(key.key as Key), changes === undefined ? lost : committed);
+    const earlier = duplicates
+      ? (changes ?? []).flatMap(({ after }) => after.map(({ term }) => term))
+      : passed;
+    return unique.gainsOf(
+      key.cached,
+      committed,
+      isShared ? new Set([...earlier, ...staged]) : staged,
+    );
   });
   hold.marks = unique.mark(writer, gains, losses);
-  return gains;
+  hold.marks.isOrdered = duplicates !== undefined;
+  if (termChanges.size > 0) return { gains, termChanges: [...termChanges.values()].flat() };
+  return gains.length > 0 ? { gains } : NO_TERMS;
 }
 
-/** Probes once. Resolves to `null` if all terms are free, and otherwise to the attempt's failure. */
-export async function failureOfGains(
+/**
+ * Checks a shard's own terms and those that the request relays. Returns `null` if there are none.
+ * Otherwise it probes once, and resolves to the attempt's failure, or to `null` if it may be logged.
+ */
+export function checkTerms(
+  unique: Pick<UniqueTerms, "probe">,
+  writer: string,
+  own: RelayedTerms,
+  request: KeyedRequest & RelayedTerms,
+  evaluation: Evaluation,
+): Promise<TransactionReply | null> | null {
+  const { duplicates: expected } = request;
+  if (own === NO_TERMS && request.gains === undefined && !expected?.length) return null;
+  const gains = [...(own.gains ?? []), ...(request.gains ?? [])];
+  const judge = (taken: readonly Gain[]): TransactionReply | undefined => {
+    if (expected === undefined)
+      return taken[0] && { type: "failed", answer: packAnswer(uniqueViolation(taken[0])) };
+    const changes = [...(own.termChanges ?? []), ...(request.termChanges ?? [])];
+    const duplicates = findDuplicates(changes, taken);
+    if (duplicates.map(([place]) => place).join() === expected.join()) return undefined;
+    return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals(), duplicates };
+  };
+  return failureOfGains(unique, writer, gains, judge);
+}
+
+/** `judge` returns the failure that the taken terms cause, if any. */
+async function failureOfGains(
   unique: Pick<UniqueTerms, "probe">,
   writer: string,
   gains: readonly Gain[],
+  judge: (taken: readonly Gain[]) => TransactionReply | undefined,
 ): Promise<TransactionReply | null> {
   const findings = await within(unique.probe(writer, gains), CHECK_MS_MAX, undefined);
   if (findings === ENDED) return retryFor("moved");
-  const taken = gains[findings.indexOf(FINDING.taken)];
-  if (taken !== undefined) return { type: "failed", answer: packAnswer(uniqueViolation(taken)) };
+  const failure = judge(gains.filter((_, at) => findings[at] === FINDING.taken));
+  if (failure !== undefined) return failure;
   if (findings.includes(FINDING.unreachable)) return retryFor("moved");
   // Unlike `locked`, this reason makes the coordinator back off.
   return findings.includes(FINDING.contended) ? retryFor("outdated") : null;

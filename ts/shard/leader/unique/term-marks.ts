@@ -14,6 +14,8 @@ export class Marks {
   readonly losses: Losses;
   /** The key that gains each marked term. */
   readonly keys = new Map<UniqueTerm, KeyIdentity>();
+  /** Whether a term may pass between the write's keys, because its home shard checks their order. */
+  isOrdered = false;
   private onReleased: Set<() => void> | null = null;
   private readonly forget: (marks: Marks) => void;
 

@@ -71,6 +71,10 @@ export class UniqueTerms {
     this.context = context;
   }
 
+  get keyspace(): string {
+    return this.context.keyspace;
+  }
+
   /** The version of the indexes that this node knows. */
   get version(): number {
     return this.indexes.version;
@@ -184,7 +188,9 @@ export class UniqueTerms {
     const { term, key, hash } = gain;
     const marks = this.marks.on(term);
     if (marks?.writer === writer)
-      return marks.keys.get(term) === keyIdentity(key) ? FINDING.free : FINDING.taken;
+      return marks.isOrdered || marks.keys.get(term) === keyIdentity(key)
+        ? FINDING.free
+        : FINDING.taken;
     if (marks !== undefined && marks.writer < writer) await marks.released(MARK_WAIT_MS);
     // The writer's own mark must be on the shard of its key.
     const isUnmarked = hash >= start && hash < end && this.context.owns(hash);
