@@ -56,6 +56,7 @@ const ACTIONS = {
   DATA_DIR_LOCKED: "fix",
   HISTORY_GONE: "fix",
   INDEX_CONFLICT: "fix",
+  INDEX_NOT_READY: "fix",
   INTERNAL: "report",
   INVALID_ARGUMENT: "fix",
   INVALID_CURSOR: "fix",
@@ -156,7 +157,7 @@ export class RaftKVError extends Error {
   declare readonly node?: string;
   /** The name of the affected index, if any. */
   declare readonly index?: string;
-  /** For `UNIQUE_VIOLATION` from adding an index: up to 100 groups of keys with equal terms. */
+  /** For `UNIQUE_VIOLATION` from adding an index: up to 100 groups of up to 10 keys with equal terms. */
   declare readonly duplicates?: readonly (readonly unknown[])[];
   /** For `OVERLOADED`: the exhausted budget. */
   declare readonly budget?: BudgetName;

@@ -252,7 +252,7 @@ function checkExact(keyspace: string, index: StoredIndex, terms: number): RaftKV
   }
   if (stage === undefined) return null;
   const message = `the unique index ${name} of keyspace ${keyspace} is not ready: no declaration has found it free of duplicates. Declare it again or call createIndex, which waits for the check and lists any duplicates`;
-  return new RaftKVError("SHARD_BUSY", message, details);
+  return new RaftKVError("INDEX_NOT_READY", message, details);
 }
 
 function idOf(keyspace: KeyspaceEntry, index: string): string {

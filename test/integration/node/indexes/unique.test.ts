@@ -321,7 +321,15 @@ it("reports the duplicates among existing keys, and refuses new ones meanwhile",
     duplicates,
   });
   expect(await store.index("email").status()).toMatchObject({ progress: 1, isReady: false });
-  await expect(store.index("email").get("3000@")).rejects.toThrow(/not ready/);
+  await expect(store.index("email").get("3000@")).rejects.toMatchObject({
+    code: "INDEX_NOT_READY",
+    action: "fix",
+    message: expect.stringContaining("Declare it again"),
+  });
+  await expect(store.setMany([["f", { email: "1000@" }]])).rejects.toMatchObject({
+    code: "UNIQUE_VIOLATION",
+    index: "email",
+  });
   await expect(store.set("f", { email: "1000@" })).rejects.toMatchObject(VIOLATION);
   await store.deleteMany(["a", "b", "c"]);
   const indexed = await openAccounts(node);
@@ -329,6 +337,19 @@ it("reports the duplicates among existing keys, and refuses new ones meanwhile",
 
   await node.kv.dropIndex("accounts", "email");
   await store.set("f", { email: "1000@" });
+});
+
+it("says when it lists only some keys of a duplicated term", async () => {
+  const node = await openNode();
+  const store = await openAccounts(node, "accounts", false);
+  await store.setMany(range(0, 11).map((at) => [at, { email: "same@" }]));
+  const reported = (message: unknown) => ({ duplicates: [range(0, 10)], message });
+  const notice = "only the first 10 keys";
+  await expect(openAccounts(node)).rejects.toMatchObject(reported(expect.stringContaining(notice)));
+  await store.delete(10);
+  await expect(openAccounts(node)).rejects.toMatchObject(
+    reported(expect.not.stringContaining(notice)),
+  );
 });
 
 it("needs all terms of a unique index for get", async () => {
