@@ -235,13 +235,21 @@ export class Queries {
     const read = { ...subscription, ...shardRead.answer(key, hash, fingerprint, argument) };
     this.asked++;
     const unlisten = waits.listen(this.keyspace.name, scope === "keyspace" ? ANY_HASH : hash, wake);
-    // A leader whose event loop is blocked cannot say that it has been replaced.
-    const unwatch = scope && group !== null ? this.host.onceLeaderChanged(group, wake) : undefined;
-    round.unlisten = () => {
-      unlisten();
-      unwatch?.();
-    };
-    return this.queryLeader(hash, encodePooled(read), call, group);
+    round.unlisten = unlisten;
+    if (scope === undefined) return this.queryLeader(hash, encodePooled(read), call, group);
+    this.slowPathCount++;
+    const attempts = new ReadAttempts();
+    const answer = this.follow(attempts, hash, encodePooled(read), call, group);
+    return this.counted(answer, attempts, call).then((result) => {
+      if (attempts.answeredBy === 0) return result;
+      // A leader whose event loop is blocked cannot say that it has been replaced.
+      const unwatch = waits.onceSilent(attempts.answeredBy, wake);
+      round.unlisten = () => {
+        unlisten();
+        unwatch();
+      };
+      return result;
+    });
   }
 
   /** Leaves the encoded key in the writer. `null`: the keyspace has no routes. */

@@ -41,6 +41,8 @@ export class ReadAttempts extends QueueMembership {
   queuedMs = 0;
   /** Whether the read has waited in a local queue. */
   hasWaited = false;
+  /** The remote node that gave the latest result, or 0. */
+  answeredBy = 0;
 
   /** Consumes a late reply without waking other reads, thousands of which would retry. */
   consume(name: string): void {
@@ -119,6 +121,7 @@ export class RemoteReads {
         if (answer === ENDED) return miss;
         if (typeof answer === "object" && "result" in answer) {
           this.hints.remember(group, node);
+          if (attempts !== undefined) attempts.answeredBy = node;
           return answer;
         }
         if (answer === "put off") {

@@ -5,7 +5,7 @@ import { onClockJump } from "../../base/flow/clock-jumps.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { BACKGROUND_INTERVAL_MS } from "../../base/limits.ts";
 import { type CallSettings, inTurn } from "../call.ts";
-import type { NodeCalls } from "./read-rpc.ts";
+import { type NodeCalls, READ_CALL } from "./read-rpc.ts";
 
 /** Default poll interval of `waitFor` when no change notification arrives. */
 const WAIT_INTERVAL_MS = 1_000;
@@ -131,6 +131,10 @@ export async function waitFor<Answer>(
 
 /** The name of the notification RPC. */
 const CHANGED_CALL = "changed";
+/** An empty read, which only a running event loop answers, and which wakes no group. */
+const PROBE = { type: READ_CALL, reads: [], lane: "own" };
+/** About the time after which an engine hands over the leaderships of a blocked event loop. */
+const PROBE_TIMEOUT_MS = 1_500;
 
 /**
  * Delivers change notifications from leaders (`Subscriptions`) to local waiters. A notification is
@@ -144,6 +148,8 @@ export class ChangeNotifications {
   private readonly waiting = new Map<string, Set<() => void>>();
   /** The nodes that have missed a notification, and have yet to be told. */
   private readonly behind = new Set<number>();
+  /** The waiters that rely on each remote node. A node is probed while it has an entry. */
+  private readonly relying = new Map<number, Set<() => void>>();
 
   constructor(calls: NodeCalls, node: number) {
     this.calls = calls;
@@ -159,6 +165,28 @@ export class ChangeNotifications {
     return () => {
       if (all.delete(wake) && all.size === 0) this.waiting.delete(name);
     };
+  }
+
+  /** Wakes a waiter if a remote node stops answering. Returns a function that unsubscribes. */
+  onceSilent(node: number, wake: () => void): () => void {
+    const all = this.relying.get(node) ?? new Set();
+    if (!this.relying.has(node)) void this.probe(node, all);
+    this.relying.set(node, all.add(wake));
+    return () => all.delete(wake);
+  }
+
+  /** Makes one call per interval for all waiters, until none is left or a call fails. */
+  private async probe(node: number, all: ReadonlySet<() => void>): Promise<void> {
+    try {
+      for (;;) {
+        await pause(WAIT_INTERVAL_MS, undefined, true);
+        if (all.size === 0) break;
+        await this.calls.call(node, PROBE, PROBE_TIMEOUT_MS);
+      }
+    } catch {
+      for (const wake of all) wake();
+    }
+    this.relying.delete(node);
   }
 
   /** Tells a node, which may be this one, that keys of these hashes may have changed. */
