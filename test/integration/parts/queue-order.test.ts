@@ -1,6 +1,7 @@
-/** The place of a job that returns from a postponement or a retry. */
-import { expect, it } from "vitest";
+/** The place of a job that returns from a postponement or a retry, or that a transaction adds. */
+import { expect, it, vi } from "vitest";
 import { openQueue } from "../../../ts/parts/index.ts";
+import type { QueueStore } from "../../../ts/parts/queue/store.ts";
 import { range } from "../node/listing/support.ts";
 import { openNode, QUICK } from "../node/support/nodes.ts";
 import { collect } from "../node/support/waiting.ts";
@@ -110,4 +111,36 @@ it("takes a delay to a time that has passed as none", async () => {
     .command(...queue.addCommand(0, { delay: -0.5 }))
     .commit();
   expect(await queue.counts()).toEqual({ ...EMPTY_COUNTS, waiting: 3 });
+});
+
+it("keeps the order of awaited transactions that commit while the inbox is listed", async () => {
+  const { kv } = await openNode(QUICK);
+  const queue = await openQueue("jobs", { kv });
+  const { store } = queue as unknown as { store: QueueStore };
+  await expect.poll(() => store.isUpgraded).toBe(true);
+  // Only the other queue's handle polls.
+  const other = await openQueue("other", { kv });
+  const enqueue = (id: string) => {
+    const [, key, command] = other.addCommand(0, { id });
+    return kv
+      .atomic()
+      .command(store.keyspace, key, command as never)
+      .commit();
+  };
+  for (const id of ["m", "n"]) await enqueue(id);
+  // Each listing is overtaken on both sides of its cursor.
+  const pairs = [
+    ["b", "z"],
+    ["a", "y"],
+  ];
+  const scan = store.scan.bind(store);
+  using _ = vi.spyOn(store, "scan").mockImplementation(async function* (keys) {
+    for await (const entry of scan<string[]>({ ...keys, limit: 1 })) {
+      yield entry;
+      if (entry.key[6] === "m") for (const id of pairs.shift() ?? []) await enqueue(id);
+    }
+  });
+  await store.inbox.drain();
+  const ids = (await listAll(queue, "waiting", 10)).map(({ id }) => id);
+  expect(ids.join("")).toBe("mnbzay".slice(0, 6 - 2 * pairs.length));
 });

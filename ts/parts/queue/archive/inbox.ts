@@ -171,6 +171,19 @@ export class Inbox {
     }
   }
 
+  /**
+   * A listing is no snapshot, so it can show a job and miss one that was committed earlier. A second
+   * listing shows all that were committed before the latest job of the first, and stops there.
+   */
+  private async *settledEntries(): AsyncGenerator<Entry, void> {
+    let latest: Entry | undefined;
+    for await (const entry of this.entries()) {
+      if (latest === undefined || byPlace(entry, latest) > 0) latest = entry;
+    }
+    if (latest === undefined) return;
+    for await (const entry of this.entries()) if (byPlace(entry, latest) <= 0) yield entry;
+  }
+
   /** Returns those ids that belong to a job in the inbox. Only listing finds generated ones. */
   async ownedIds(ids: readonly string[], canList: boolean): Promise<Set<string>> {
     const owned = new Set<string>();
@@ -236,7 +249,7 @@ export class Inbox {
     const close = () => {
       if (this.nextPass === nextPass) this.nextPass = undefined;
     };
-    const entries = this.entries();
+    const entries = this.settledEntries();
     let left: Entry[] = [];
     let isListed = false;
     const step = async (): Promise<boolean> => {
@@ -295,7 +308,11 @@ async function sortedPart(entries: AsyncGenerator<Entry, void>): Promise<Entry[]
     if (next.done) break;
     part.push(next.value);
   }
-  return part.sort(({ place: a }, { place: b }) => a[1] - b[1] || a[2] - b[2]);
+  return part.sort(byPlace);
+}
+
+function byPlace({ place: a }: Entry, { place: b }: Entry): number {
+  return a[1] - b[1] || a[2] - b[2];
 }
 
 /** Returns the first entries, as many as one move can take. */
