@@ -70,6 +70,8 @@ describe("a client's burst of 30 MB", () => {
     getMany: [({ store }, at) => store.getMany(keysOf(at), PATIENT), 1],
     get: [({ store }, at) => store.get(at, PATIENT), 1],
     "atomic that reads": [({ store }, at) => store.atomic().get(at).commit(PATIENT), 1],
+    // A full head rejects the job, which is sent again, and then read and written by an eviction.
+    "queue.add": [({ queue }) => queue.add("x".repeat(WHOLE.length)), 4],
     // Both handles watch the old and the new batch, which the member also reads for the client.
     publish: [({ channels }) => channels.publish("news", WHOLE), 7],
   };
