@@ -1,9 +1,13 @@
 /** Controls reach the jobs that workers have prefetched. */
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import { openQueue, type Queue } from "../../../ts/parts/index.ts";
-import type { QueueCommand } from "../../../ts/parts/queue/module.ts";
+import type { EditResult, QueueCommand, WorkResult } from "../../../ts/parts/queue/module.ts";
+import { RECALL_TIMEOUT_MS } from "../../../ts/parts/queue/recaller.ts";
+import type { QueueStore } from "../../../ts/parts/queue/store.ts";
 import { newClient, startMembers } from "../clients/members.ts";
 import { range } from "../node/listing/support.ts";
+import { openNode, QUICK } from "../node/support/nodes.ts";
+import { sleep } from "../node/support/waiting.ts";
 import { EMPTY_COUNTS, newGate } from "./idle-queue.ts";
 import { NO_OUTCOMES, QueueHarness, type TestJob } from "./queue-harness.ts";
 
@@ -63,6 +67,53 @@ describe("a control reaches prefetched jobs", () => {
   });
 });
 
+describe("a worker whose leases arrive late", () => {
+  /** Adds a job, and starts a worker that gets each lease once `delay` has resolved. */
+  async function slowWorker(delay: () => Promise<unknown>) {
+    const { kv } = await openNode(QUICK);
+    const [queue, remote] = [await openQueue("jobs", { kv }), await openQueue("jobs", { kv })];
+    await queue.add(0);
+    const { store } = remote as unknown as { store: QueueStore };
+    const send = store.command.bind(store);
+    vi.spyOn(store, "command").mockImplementation(async (command) => {
+      const result = await send<WorkResult>(command);
+      if (command.type === "work" && result.jobs.length > 0) await delay();
+      return result;
+    });
+    const events: string[] = [];
+    return { queue, events, worker: remote.work(() => void events.push("started")) };
+  }
+
+  it.each(["pause", "drain"] as const)("starts no job after %s has resolved", async (action) => {
+    const [isLeased, mayArrive] = [newGate(), newGate()];
+    const { queue, events } = await slowWorker(() => {
+      isLeased.open();
+      return mayArrive.opened;
+    });
+    await isLeased.opened;
+    await queue[action]();
+    mayArrive.open();
+    await expect.poll(() => queue.counts()).toMatchObject({ active: 0 });
+    expect([events, (await queue.counts()).waiting]).toEqual([[], action === "pause" ? 1 : 0]);
+  });
+
+  it("still runs jobs, because controls then wait longer for it", async () => {
+    const isLeasedAgain = newGate();
+    let leases = 0;
+    const { queue, events } = await slowWorker(() => {
+      if (++leases === 2) isLeasedAgain.open();
+      return sleep(RECALL_TIMEOUT_MS + 300);
+    });
+    await isLeasedAgain.opened;
+    await queue.pause();
+    events.push("paused");
+    await queue.resume();
+    await expect.poll(() => queue.counts(), { timeout: 20_000 }).toEqual(EMPTY_COUNTS);
+    // Only a stall of the machine makes the second lease late too.
+    expect(events).toEqual(leases === 2 ? ["started", "paused"] : ["paused", "started"]);
+  });
+});
+
 describe("the head", () => {
   const START = { type: "expire", recall: "start" } as const;
 
@@ -102,9 +153,28 @@ describe("the head", () => {
 
   it("keeps a job whose removal has been reported as failed", () => {
     const { queue, token, answer } = leased();
-    expect(queue.send({ type: "remove", id: "2", recall: "before" })).toBe("deferred");
-    expect(queue.send({ type: "remove", id: "2", recall: "after" })).toBe(false);
+    expect(queue.send({ type: "remove", id: "2", recall: "before" })).toBe(token);
+    expect(queue.send({ type: "remove", id: "2", recall: token })).toBe(false);
     answer([[2, token]]);
     expect(queue.counts).toMatchObject({ waiting: 1, active: 2 });
+  });
+
+  it.each(["remove", "cancel"] as const)("gives %s no result of an earlier job", (type) => {
+    const queue = new QueueHarness();
+    const edit = (recall: "before" | number) => queue.send({ type, id: "a", recall }) as EditResult;
+    queue.add(0, { id: "a" });
+    const [first] = queue.take(1) as [TestJob];
+    // This caller does not come back in time.
+    edit("before");
+    queue.work({ ends: { ...NO_OUTCOMES, back: [[first.job, first.token]], started: [] } });
+    queue.send({ type: "remove", id: "a" });
+    queue.add(1, { id: "a" });
+    const [{ token }] = queue.take(1) as [TestJob];
+    edit("before");
+    queue.work({ ends: { ...NO_OUTCOMES, started: [token] } });
+    expect([edit(token), queue.counts.active]).toEqual(
+      type === "remove" ? [false, 1] : ["stopped", 0],
+    );
+    expect(edit(first.token)).toBe(true);
   });
 });

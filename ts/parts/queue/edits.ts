@@ -84,9 +84,9 @@ export class JobEditor {
   }): Promise<EditResult> {
     const { store } = this;
     let result = await store.command<EditResult>({ ...command, recall: "before" });
-    if (result === "deferred") {
+    if (typeof result === "number") {
       await store.recaller.recall();
-      result = await store.command<EditResult>({ ...command, recall: "after" });
+      result = await store.command<EditResult>({ ...command, recall: result });
     }
     if (result !== "stopped") return result;
     await this.store.cancellations.announce();

@@ -5,7 +5,7 @@ import { LIST_BYTES_MAX } from "./dead-letters.ts";
 import { type CancelledJobs, cancelledSince, type EndedJobs, endedSince } from "./ended-jobs.ts";
 import { countUpTo, rankOf } from "./heap.ts";
 import { pageNames } from "./legacy/pages.ts";
-import { hasUnconfirmed } from "./recall.ts";
+import { hasUnconfirmed, slowestStart } from "./recall.ts";
 import { type JobRecord, readRecord } from "./record.ts";
 import {
   asOf,
@@ -53,7 +53,7 @@ export type ViewRequest =
   | { readonly view: "cancelled"; readonly after: number }
   | { readonly view: "turn"; readonly process: string }
   | { readonly view: "ended"; readonly after: number | null }
-  /** See `hasUnconfirmed`. */
+  /** See `hasUnconfirmed` and `slowestStart`. */
   | { readonly view: "recall"; readonly token: number }
   /** One job. `"state"` omits its content. */
   | { readonly view: "job" | "state"; readonly id: string }
@@ -82,6 +82,7 @@ export interface HeadView {
   readonly next?: number;
   readonly cancelled?: CancelledJobs;
   readonly hasUnconfirmed?: boolean;
+  readonly slowestStart?: number;
   /** Whether due jobs in the head have yet to take their place in line. */
   readonly hasUnplacedJobs?: boolean;
   readonly hasPages: boolean;
@@ -160,7 +161,10 @@ function detailsOf(state: QueueState, request: ViewRequest, now: number): Partia
     case "cancelled":
       return { cancelled: cancelledSince(state, request.after) };
     case "recall":
-      return { hasUnconfirmed: hasUnconfirmed(state, request.token) };
+      return {
+        hasUnconfirmed: hasUnconfirmed(state, request.token),
+        slowestStart: slowestStart(state, request.token),
+      };
     case "oldest":
       return { segments: oldestWaiting(state, now) };
     case "job":

@@ -45,6 +45,7 @@ import {
   collectEdit,
   confirmStarted,
   deferEdit,
+  noteSlowLease,
   type RecallRequest,
   requestRecall,
 } from "./recall.ts";
@@ -121,6 +122,8 @@ interface WorkCommand extends FromCaller {
   readonly want: number;
   readonly lease: number;
   readonly isClosing?: boolean;
+  /** Set on a slow link; see `noteSlowLease`. */
+  readonly startsWithin?: number;
 }
 
 /** Does what precedes every command, queues the due jobs, and then what its fields ask for. */
@@ -166,8 +169,8 @@ type HeadCommand =
       readonly type: EditAction;
       readonly id: string;
       readonly canWait?: true;
-      /** Whether the caller is about to recall prefetched jobs, or has just done so. */
-      readonly recall?: "before" | "after" | undefined;
+      /** `"before"` a recall of prefetched jobs, and afterwards the token that this returned. */
+      readonly recall?: "before" | number | undefined;
       /** Limits the edit to this job in this state. A leader of 0.4.0 ignores it. */
       readonly seen?: SeenJob | undefined;
     }
@@ -189,9 +192,9 @@ export type EditAction = "retry" | "remove" | "cancel";
 
 /**
  * Whether an edit applied. `"stopped"`: it cancelled an active job. `"wait"`: see `canWait`.
- * `"deferred"`: see `deferEdit`.
+ * A number is the token of the lease on whose recall the edit waits; see `deferEdit`.
  */
-export type EditResult = boolean | "stopped" | "wait" | "deferred";
+export type EditResult = boolean | "stopped" | "wait" | number;
 
 /** Commands on any key of a queue. */
 export type QueueCommand = HeadCommand | SideCommand | PageCommand | { readonly type: "discard" };
@@ -418,7 +421,7 @@ function expire(state: QueueState, command: ExpireCommand, now: number): number 
 }
 
 function work(state: QueueState, command: WorkCommand, now: number): WorkResult {
-  const { worker, want, lease, isClosing = false } = command;
+  const { worker, want, lease, isClosing = false, startsWithin } = command;
   const { done, failed, back, started } = command.ends;
   const ignored: number[] = [];
   for (const outcome of done) if (!complete(state, outcome, now)) ignored.push(outcome[0]);
@@ -435,6 +438,7 @@ function work(state: QueueState, command: WorkCommand, now: number): WorkResult 
   );
   // An unchanged head lets an interrupted restore be repeated.
   if (jobs.length > 0) noteCaller(state, command, now);
+  if (jobs.length > 0 && startsWithin !== undefined) noteSlowLease(state, token, startsWithin);
   const { isPaused, hasObjects, limiter, cancelledNext: cancelled, recalled } = state;
   const tasks = { hasTask: assignTask(state, now), hasObjects };
   const control = { isPaused, isLimited: limiter !== undefined, cancelled, recalled, ignored };
@@ -469,7 +473,7 @@ function editJob(
   now: number,
 ): EditResult {
   if (typeof id !== "string") throw unknownRequest("command", OPERATOR_COMMANDS);
-  if (recall === "after" && collectEdit(state, type, id)) return true;
+  if (typeof recall === "number" && collectEdit(state, type, id, recall)) return true;
   const job = find(state, id);
   if (seen && (job === undefined || !isAsSeen(describe(state, job), now, seen))) return false;
   const { archive } = state;
@@ -480,9 +484,10 @@ function editJob(
     freeRetiredId(state, id);
     return true;
   }
-  if (tokenOf(state, job) !== undefined) {
+  const token = tokenOf(state, job);
+  if (token !== undefined) {
     if (type === "retry") return false;
-    if (recall === "before" && deferEdit(state, { action: type, id, job }, now)) return "deferred";
+    if (recall === "before" && deferEdit(state, { action: type, id, job }, now)) return token;
     return type === "cancel" && cancel(state, job, now) && "stopped";
   }
   if (waits) return "wait";

@@ -33,6 +33,22 @@ export function hasUnconfirmed({ leases }: QueueState, last: number): boolean {
   return false;
 }
 
+/** Records that a worker may start the jobs of a lease for this long after requesting it. */
+export function noteSlowLease(state: QueueState, token: number, startsWithin: number): void {
+  const open = state.slowLeases?.filter(([each]) => state.leases.has(each)) ?? [];
+  state.slowLeases = [...open, [token, startsWithin]];
+}
+
+/** The longest time that `noteSlowLease` has recorded for an unconfirmed lease up to this token. */
+export function slowestStart({ leases, slowLeases = [] }: QueueState, last: number): number {
+  let slowest = 0;
+  for (const [token, startsWithin] of slowLeases) {
+    const lease = leases.get(token);
+    if (token <= last && lease && !lease[2]) slowest = Math.max(slowest, startsWithin);
+  }
+  return slowest;
+}
+
 /** Records that all remaining jobs of these leases have started. */
 export function confirmStarted({ leases }: QueueState, tokens: readonly number[]): void {
   for (const token of tokens) {
@@ -54,10 +70,15 @@ export function deferEdit(
   return true;
 }
 
-/** Withdraws a deferred edit, and returns whether it has been applied. */
-export function collectEdit(state: QueueState, action: string, id: string): boolean {
+/**
+ * Withdraws a deferred edit, and returns whether it has been applied. The lease's token tells it from
+ * an edit that a dead caller has left for an earlier job with this id.
+ */
+export function collectEdit(state: QueueState, action: string, id: string, token: number): boolean {
   const edits = state.recalledEdits ?? [];
-  const at = edits.findIndex((edit) => edit.id === id && edit.action === action);
+  const at = edits.findIndex(
+    (edit) => edit.token === token && edit.id === id && edit.action === action,
+  );
   return at >= 0 && edits.splice(at, 1)[0]?.isApplied === true;
 }
 

@@ -8,7 +8,7 @@ import type { RecallRequest } from "./recall.ts";
 
 /** A worker starts no prefetched job after holding it for this long. */
 export const PREFETCH_TIMEOUT_MS = 100;
-/** How long a recall waits for a worker that may have crashed. */
+/** How long a recall waits for a worker that may have crashed, unless it has asked for more. */
 export const RECALL_TIMEOUT_MS = 2_000;
 
 /** Recalls prefetched jobs. Concurrent callers share a recall. */
@@ -40,14 +40,20 @@ export class Recaller {
     const token = await this.request("start");
     if (token === null) return this.outwaitPrefetches();
     if (token === 0) return;
-    const until = performance.now() + RECALL_TIMEOUT_MS;
-    const interval = () => until - performance.now();
+    const since = performance.now();
+    const interval = (view: unknown) => {
+      const timeout = Math.max(
+        RECALL_TIMEOUT_MS,
+        (view as HeadView | undefined)?.slowestStart ?? 0,
+      );
+      return since + timeout - performance.now();
+    };
     const isOpen = (view: unknown) => (view as HeadView | undefined)?.hasUnconfirmed === true;
     await this.cancellations.announce();
     const view = await this.connection.keyspace.waitFor(
       HEAD_KEY,
       { view: "recall", token, dead: 0 },
-      (answer) => !isOpen(answer) || interval() <= 0,
+      (answer) => !isOpen(answer) || interval(answer) <= 0,
       { interval },
     );
     // Later controls need not wait for the same workers again.

@@ -207,6 +207,8 @@ export interface QueueState {
   /** The token up to which leases have been recalled. */
   recalled?: number;
   recalledEdits?: RecalledEdit[];
+  /** The milliseconds that a recall waits for each lease of a worker on a slow link. */
+  slowLeases?: (readonly [token: number, startsWithin: number])[];
   drained?: DrainMark;
   /** From when returning jobs get new numbers. Under 0.4.0, no process finds them in the archive. */
   renumbersFrom?: number;

@@ -90,6 +90,8 @@ export class QueueWorker<Data = unknown>
   /** The token up to which the queue has recalled leases, and whether the answer is still due. */
   private recalled = 0;
   private mustAnswer = false;
+  /** The time from requesting jobs to starting them, which recalls wait for. It follows the link. */
+  private startsWithin = RECALL_TIMEOUT_MS;
   /** The number of jobs requested by commands in flight. */
   private requested = 0;
   private inFlight = 0;
@@ -207,7 +209,7 @@ export class QueueWorker<Data = unknown>
   }
 
   private async send(want: number): Promise<void> {
-    const { wakes, name: worker } = this;
+    const { wakes, name: worker, startsWithin } = this;
     const { lease } = this.ports;
     const [ends, isClosing] = [this.outcomes.take(), this.closing !== undefined];
     this.mustLeave = false;
@@ -225,7 +227,14 @@ export class QueueWorker<Data = unknown>
         back: ends.back,
         started: ends.started,
       };
-      const request = { want, lease, worker, isClosing, renumbers: this.ports.isUpgraded() };
+      const request = {
+        want,
+        lease,
+        worker,
+        isClosing,
+        renumbers: this.ports.isUpgraded(),
+        ...(startsWithin > RECALL_TIMEOUT_MS && { startsWithin }),
+      };
       result = await this.ports.command<WorkResult>({ type: "work", ends: report, ...request });
       this.failingSince = undefined;
     } catch (error) {
@@ -235,7 +244,7 @@ export class QueueWorker<Data = unknown>
     this.requested -= want;
     if (result !== undefined) {
       this.isLimited = result.isLimited;
-      if (result.jobs.length > 0) this.take(result, requestedAt);
+      if (result.jobs.length > 0) this.take(result, requestedAt, startsWithin);
       this.ports.cancellations.seen(result.cancelled ?? 0);
       // A caller or leader of 0.4.0 recalls nothing when it pauses.
       if (result.isPaused) this.returnPrefetched();
@@ -252,15 +261,20 @@ export class QueueWorker<Data = unknown>
     this.finishClosing();
   }
 
-  private take({ token, jobs }: WorkResult, requestedAt: number): void {
+  private take({ token, jobs }: WorkResult, requestedAt: number, startsWithin: number): void {
     const held = this.leases.add(token, jobs.length, requestedAt);
     for (const job of jobs) this.prefetched.push([job, held]);
     // After a very late reply, the lease is about to expire.
     if (this.closing !== undefined || performance.now() > held.until) this.returnPrefetched();
-    this.fillSlots();
-    // A recall may have given up on a reply that is this late.
-    const isLate = held.since - requestedAt > RECALL_TIMEOUT_MS - PREFETCH_TIMEOUT_MS;
-    if (isLate || token <= this.recalled) this.mustAnswer = true;
+    const needed = held.since - requestedAt + PREFETCH_TIMEOUT_MS;
+    this.startsWithin = Math.max(
+      RECALL_TIMEOUT_MS,
+      Math.min(this.ports.lease, Math.ceil(2 * needed)),
+    );
+    // A recall may have given up on a reply that is this late. The next request allows more time.
+    if (needed > startsWithin) this.mustAnswer = true;
+    this.startJobs();
+    if (token <= this.recalled) this.mustAnswer = true;
     this.armPrefetchTimer();
   }
 
@@ -292,11 +306,7 @@ export class QueueWorker<Data = unknown>
   }
 
   private startJobs(): void {
-    if (!this.mustAnswer) this.fillSlots();
-  }
-
-  private fillSlots(): void {
-    while (this.runs.size < this.concurrency) {
+    while (!this.mustAnswer && this.runs.size < this.concurrency) {
       const [, first] = this.prefetched[0] ?? [];
       if (first === undefined) return;
       const now = performance.now();
