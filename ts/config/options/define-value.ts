@@ -331,10 +331,10 @@ export class NamedModule implements ValuePerKey {
   }
 
   command: Run<CommandOutcome<unknown, unknown>> = (value, size, key, call, context) =>
-    this.commands.find(call)(value, size, key, argumentIn(call), context);
+    this.commands.run(value, size, key, call, context);
 
   query: Run<QueryOutcome<unknown>> = (value, size, key, call, context) =>
-    this.queries.find(call)(value, size, key, argumentIn(call), context);
+    this.queries.run(value, size, key, call, context);
 }
 
 /** The commands or the queries of a module, by their names. */
@@ -350,11 +350,15 @@ class Functions<Outcome> implements CallCheck {
     this.byName = byName as ReadonlyMap<unknown, Run<Outcome>>;
   }
 
-  /** The function that a call in the log names. */
-  find(call: unknown): Run<Outcome> {
+  /** Runs the function that a call in the log names. */
+  run(value: unknown, size: number, key: unknown, call: unknown, context: CommandContext): Outcome {
     const name = nameIn(call);
     const named = this.byName.get(name);
-    if (named !== undefined) return named;
+    if (named !== undefined) {
+      const arg =
+        typeof call === "string" ? undefined : (call as Record<string, unknown>)[name as string];
+      return named(value, size, key, arg, context);
+    }
     throw new Error(
       `this program has no ${this.kind} ${describeInput(name ?? call)}. Keep the functions of all that was ` +
         "ever sent, and bring new ones to every node before they are called",
@@ -384,8 +388,4 @@ function nameIn(call: unknown): string | undefined {
   if (!isRecord(call)) return undefined;
   const names = Object.keys(call);
   return names.length === 1 ? names[0] : undefined;
-}
-
-function argumentIn(call: unknown): unknown {
-  return typeof call === "string" ? undefined : Object.values(call as object)[0];
 }
