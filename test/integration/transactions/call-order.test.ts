@@ -1,6 +1,11 @@
 /** A process's writes follow its earlier `atomic` operations and the start of its watches. */
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
+import type { CallClock } from "../../../ts/base/flow/deadline.ts";
 import { connect, openStore, type Store } from "../../../ts/index.ts";
+import {
+  retryFor,
+  type TransactionReply,
+} from "../../../ts/shard/protocol/transaction-messages.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { newClient } from "../clients/members.ts";
 import { range } from "../node/listing/support.ts";
@@ -142,4 +147,46 @@ it("a watch that waits for one shard holds back only that shard's writes, and mi
   resume();
   await Promise.all(writes);
   for await (const { key } of watch) if (written.delete(key) && written.size === 0) break;
+});
+
+describe("a burst on one key keeps sharing attempts", () => {
+  const COUNT = 600;
+
+  /** Makes the calls within `around`, and answers the first shared decision with `mishap`. */
+  async function expectBatches(
+    around: (clock: CallClock, call: () => void) => void,
+    mishap?: TransactionReply,
+  ): Promise<void> {
+    const { node, kv } = await startBank(1);
+    const store = await openStore({ kv, policy: { maxShards: 1 } });
+    await store.atomic().set("stock", COUNT).commit(PATIENT);
+    const { client, transactionRouter: router } = gatewayCoreOf(node);
+    const send = router.send.bind(router);
+    let decisions = 0;
+    router.send = async (group, request, bytes) =>
+      request.type === "decide" && ++decisions === 2 && mishap !== undefined
+        ? mishap
+        : send(group, request, bytes);
+    const calls: Promise<unknown>[] = [];
+    around(client.clock as CallClock, () => {
+      for (const at of range(0, COUNT))
+        calls.push(store.atomic().increment("stock", -1, { min: 0 }).set(at, 1).commit(PATIENT));
+    });
+    const left = range(0, COUNT).map((at) => ({ results: [COUNT - 1 - at, true] }));
+    expect(await Promise.all(calls)).toMatchObject(left);
+    expect(decisions).toBeLessThan(30);
+  }
+
+  it("although the clock, which stands still during a stall, has rounding errors", async () => {
+    await expectBatches((clock, call) => {
+      const [now, random] = [clock.now(), seeded(3)];
+      const stalled = vi.spyOn(clock, "now").mockImplementation(() => now + random() * 1e-9);
+      call();
+      stalled.mockRestore();
+    });
+  });
+
+  it.each(["locked", "overloaded", "outdated"] as const)("after one reply %s", async (reason) => {
+    await expectBatches((_clock, call) => call(), retryFor(reason));
+  });
 });

@@ -43,10 +43,18 @@ interface Barrier {
   released: Promise<unknown>;
 }
 
+let ranks = 0;
+
+/** Orders the calls of this thread by age. A `CallClock` cannot: it jitters during a stall. */
+export function nextRank(): number {
+  return ranks++;
+}
+
 /** One call's position in the queues of all its keys. */
 export class Ticket {
   /** Increases in call order. */
   readonly number: number;
+  readonly rank: number = nextRank();
   readonly links: Link[] = [];
   /** Set while later transactions may join its next attempt: the groups that it needs, or not. */
   offer: ReadonlyMap<number, boolean> | undefined;

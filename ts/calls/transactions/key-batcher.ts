@@ -1,6 +1,7 @@
 /** Collects the transactions of one node that meet on a key into batches. */
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
+import type { Ticket } from "./call-order.ts";
 import { bytesOf, type PlannedKey } from "./plan.ts";
 import { TimeLimit } from "./time-limit.ts";
 
@@ -15,6 +16,7 @@ export const BATCH_BYTES_MAX: number = 512 * 1024;
 /** Who waits. Only transactions of the same `batchClass` meet, and most have the empty one. */
 interface Owner {
   readonly limit: TimeLimit;
+  readonly ticket?: Ticket | undefined;
   readonly batchClass: string;
 }
 
@@ -165,12 +167,23 @@ export class KeyBatcher<T extends Batched> {
 /**
  * Those that still wait, oldest first, so that a loser does not wait through the whole queue again.
  * Those about to time out go last: under overload, they would make every batch fail.
+ *
+ * Nobody precedes a predecessor in the call order. It would be left out of its batch along with all
+ * its successors, and a burst would commit a few transactions at a time.
  */
 export function inServingOrder<T extends Batched>(members: readonly T[]): T[] {
   const waiting = members.filter(({ isWithdrawn }) => !isWithdrawn);
-  waiting.sort((a, b) => a.history.limit.since - b.history.limit.since);
+  const rankOf = ({ history: { ticket, limit } }: T) => (ticket ?? limit).rank;
+  waiting.sort((a, b) => rankOf(a) - rankOf(b));
   const [first, last]: [T[], T[]] = [[], []];
-  for (const member of waiting) (member.history.limit.isEnding ? last : first).push(member);
+  const late = new Set<Ticket>();
+  for (const member of waiting) {
+    const { ticket, limit } = member.history;
+    const followsLate = late.size > 0 && ticket?.predecessors.some((it) => late.has(it));
+    const isLate = followsLate || limit.isEnding;
+    if (isLate && ticket !== undefined) late.add(ticket);
+    (isLate ? last : first).push(member);
+  }
   return [...first, ...last];
 }
 

@@ -10,6 +10,7 @@ import {
   type Outcome,
   overloadError,
 } from "../call.ts";
+import { nextRank } from "./call-order.ts";
 import type { AttemptFailure } from "./metrics.ts";
 
 const BACKOFF = new Backoff(2, 100);
@@ -20,7 +21,8 @@ const ENDING_MS = 2_500;
 export class TimeLimit {
   /** The number of failed attempts. */
   retries = 0;
-  readonly since: number;
+  readonly rank: number = nextRank();
+  private readonly since: number;
   private readonly clock: { now(): number };
   private readonly until: number;
   private readonly signal: AbortSignal | undefined;
