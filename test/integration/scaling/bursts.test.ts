@@ -128,6 +128,16 @@ describe.each(["member", "client"] as const)("2 GB of input on a %s", (origin) =
       ({ keyspace }, all) => keyspace.commandOnAllKeys(all as never),
       "INVALID_ARGUMENT",
     ],
+    query: [({ keyspace }, all) => keyspace.query("key", all as never), "INVALID_ARGUMENT"],
+    queryMany: [
+      ({ keyspace }, all) => keyspace.queryMany(times(50, String), all as never),
+      "INVALID_ARGUMENT",
+    ],
+    waitFor: [
+      ({ keyspace }, all) => keyspace.waitFor("key", all as never, () => true),
+      "INVALID_ARGUMENT",
+    ],
+    list: [({ keyspace }, all) => keyspace.list({ query: all as never }), "INVALID_ARGUMENT"],
     "cache.set": [({ cache }, all) => cache.set("key", all), "INVALID_ARGUMENT"],
     publish: [({ channels }, all) => channels.publish("news", all), "INVALID_OPTION"],
     "presence.join": [

@@ -1,7 +1,8 @@
 /** Answers linearizable queries in a process without replicas, under read leases. */
+
+import { copyQuery } from "../../base/codec/argument.ts";
 import { keyIdentity, readKey } from "../../base/codec/key.ts";
 import { Reader } from "../../base/codec/reader.ts";
-import { copyValue, isPrimitive } from "../../base/codec/value.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { ReadLease } from "../../replica/addon/read-lease.ts";
 import { committedOf } from "../../shard/cache/committed.ts";
@@ -215,7 +216,7 @@ export class ClientReads {
     const lease = shard.miss(sought, known !== undefined);
     if (lease === null || !this.fetches.accepts(sought.encoded)) return;
     const fetch: Fetch = { shard, lease, key: known ?? keyOf(shard.owner, sought), query: null };
-    const own = isPrimitive(argument) ? argument : copyValue(argument);
+    const own = copyQuery(argument);
     // Any other call takes the regular path, and the fetch only serves later ones.
     const result = mayWaitForEngine(call)
       ? new Promise((resolve) => {

@@ -1,8 +1,9 @@
 /** The start of the read path: routes the queries on one keyspace. */
 
+import { copyQuery, encodeQuery } from "../../base/codec/argument.ts";
 import { type Key, keyIdentity, writeKey } from "../../base/codec/key.ts";
 import type { PreviewOptions } from "../../base/codec/preview.ts";
-import { copyValue, encodePooled, encodeValue, isPrimitive } from "../../base/codec/value.ts";
+import { copyValue, encodeValue, isPrimitive } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import type { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
@@ -236,10 +237,10 @@ export class Queries {
     this.asked++;
     const unlisten = waits.listen(this.keyspace.name, scope === "keyspace" ? ANY_HASH : hash, wake);
     round.unlisten = unlisten;
-    if (scope === undefined) return this.queryLeader(hash, encodePooled(read), call, group);
+    if (scope === undefined) return this.queryLeader(hash, encodeQuery(read), call, group);
     this.slowPathCount++;
     const attempts = new ReadAttempts();
-    const answer = this.follow(attempts, hash, encodePooled(read), call, group);
+    const answer = this.follow(attempts, hash, encodeQuery(read), call, group);
     return this.counted(answer, attempts, call).then((result) => {
       if (attempts.answeredBy === 0) return result;
       // A leader whose event loop is blocked cannot say that it has been replaced.
@@ -309,7 +310,7 @@ export class Queries {
       this.queriesToTime = TIMED_EVERY;
       if (slow.wouldTimeOut(replica, call))
         return refuse(this.failed(overloadError("local_query_delay", this.target), call));
-      const own = copyValue(argument);
+      const own = copyQuery(argument);
       return slow.take(replica, call, this.target, (isReadable) =>
         isReadable && findEntry(this.keyspace.hosted.index, entry.identity) === entry
           ? this.answer(entry, own, waited(call))
@@ -327,7 +328,7 @@ export class Queries {
   private answer(entry: ShardEntry, argument: unknown, call: CallSettings): Promise<unknown> {
     const result = entry.shard.answer(
       entry,
-      isPrimitive(argument) ? argument : copyValue(argument),
+      isPrimitive(argument) ? argument : copyQuery(argument),
     );
     if (result instanceof Refusal) return this.refused(result, entry, argument, call);
     this.answeredDirectly++;
@@ -340,7 +341,7 @@ export class Queries {
     argument: unknown,
     call: CallSettings,
   ): Promise<unknown> {
-    const result = reader.answer(key, isPrimitive(argument) ? argument : copyValue(argument));
+    const result = reader.answer(key, isPrimitive(argument) ? argument : copyQuery(argument));
     if (result instanceof Refusal) return this.refused(result, key, argument, call);
     return Promise.resolve(result);
   }
@@ -367,7 +368,7 @@ export class Queries {
       const entry = shard.lookUp(this.lookupKey(key, found), false);
       // On a follower, the key may have just moved away.
       if (entry === undefined && shard.owns(hash)) {
-        if (!isPrimitive(argument)) copyValue(argument);
+        if (!isPrimitive(argument)) copyQuery(argument);
         this.answeredDirectly++;
         return Promise.resolve(shard.answerMissing());
       }
@@ -469,7 +470,7 @@ export class Queries {
     argument: unknown,
     call: CallSettings,
   ): Promise<unknown> {
-    const [ownKey, ownArgument] = copyValue([key, argument]) as [unknown, unknown];
+    const [ownKey, ownArgument] = [copyValue(key), copyQuery(argument)];
     const until = this.reads.clock.now() + totalTimeoutMs(call);
     const place = new QueueMembership();
     const routed = async () => {
@@ -640,10 +641,10 @@ function requestOf(
   argument: unknown,
 ): Uint8Array {
   try {
-    return encodePooled(shardRead.answer(key, hash, fingerprint, argument));
+    return encodeQuery(shardRead.answer(key, hash, fingerprint, argument));
   } catch (error) {
     // Copying the argument alone throws an error with a path that the caller recognizes.
-    copyValue(argument);
+    copyQuery(argument);
     throw error;
   }
 }

@@ -1,5 +1,6 @@
 /** Reads a group through its local replica or its remote leader, with retries. */
-import { RaftKVError } from "../../base/errors.ts";
+import { queryTooLarge } from "../../base/codec/argument.ts";
+import type { RaftKVError } from "../../base/errors.ts";
 import { CallClock, within } from "../../base/flow/deadline.ts";
 import { ANSWER_BYTES_MAX, SURVEY_CONFIRM_MS_MIN, TIME_LIMIT_CHECK_MS } from "../../base/limits.ts";
 import type { LocalReplicas } from "../../replica/host/host.ts";
@@ -75,11 +76,6 @@ function isValue(
   answer: ReadOutcome,
 ): answer is ReadOutcome & { result: Exclude<Result, Refusal> } {
   return typeof answer === "object" && "result" in answer && !(answer.result instanceof Refusal);
-}
-
-function tooLong({ length }: Uint8Array, target: CallTarget): RaftKVError {
-  const message = `the query takes ${length} bytes, and at most ${ANSWER_BYTES_MAX} can be sent to another node. Use a smaller argument`;
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied", ...target });
 }
 
 /**
@@ -334,7 +330,7 @@ export class Reads {
   private remoteReadOf(...[group, request, call, until, target, attempts]: Attempted): RemoteRead {
     const kind = call.consistency === "stale" ? READ_KIND.stale : READ_KIND.linearizable;
     if (this.remote.inFlight >= REMOTE_READS_MAX) throw overloadError("queries_in_flight", target);
-    if (request.length > ANSWER_BYTES_MAX) throw tooLong(request, target);
+    if (request.length > ANSWER_BYTES_MAX) throw queryTooLarge(target);
     const persists = attempts !== undefined;
     return { group, kind, request, isDeferred: false, call, target, until, persists };
   }

@@ -1,8 +1,8 @@
 /** Options that select keys by order, and the results and cursors of a listing. */
 import { createHash } from "node:crypto";
 import { isUint8Array } from "node:util/types";
+import { copyQuery } from "../../base/codec/argument.ts";
 import type { Key } from "../../base/codec/key.ts";
-import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { LIST_ENTRIES_MAX, ORDERED_KEY_BYTES_MAX } from "../../base/limits.ts";
 import {
@@ -132,7 +132,7 @@ export function checkListOptions(
       ...selected,
       reverse,
       limit: checkLimit(limit, extent),
-      query: copyValue(query),
+      query: copyQuery(query),
       call: resolveCallOptions(call),
       scope: JSON.stringify([keyspace, reverse, within.lower, ...(index ? [index] : [])]),
     };

@@ -1,9 +1,8 @@
 /** The typed handle to a keyspace. */
 
 import type { ShardInformation } from "../../admin/types.ts";
-import { copyArgument } from "../../base/codec/argument.ts";
+import { copyArgument, copyQuery } from "../../base/codec/argument.ts";
 import { copyKey, type Key } from "../../base/codec/key.ts";
-import { copyValue } from "../../base/codec/value.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
@@ -167,8 +166,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     }
     // The first batch is read at once. The caller may change its input before the others are.
     const wanted = keys.map((key, at) => (at < READS_IN_FLIGHT_MAX ? key : copyOptions(key)));
-    const [argument, call] =
-      wanted.length > READS_IN_FLIGHT_MAX ? [copyValue(arg), copyOptions(options)] : [arg, options];
+    const call = wanted.length > READS_IN_FLIGHT_MAX ? copyOptions(options) : options;
+    // An oversized argument is refused once, instead of being encoded for each key.
+    const argument = copyQuery(arg);
     const answers: (QueryRet | undefined)[] = [];
     for (let at = 0; at < wanted.length; at += READS_IN_FLIGHT_MAX) {
       const batch = wanted.slice(at, at + READS_IN_FLIGHT_MAX);
@@ -205,7 +205,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     try {
       const plan = checkWait(condition, options);
       this.findIfKnown()?.checks?.queries.check(arg);
-      const [ownKey, argument] = [copyKey(key), copyValue(arg)];
+      const [ownKey, argument] = [copyKey(key), copyQuery(arg)];
       return this.afterLookup(plan.call, () => {
         this.find().checks?.queries.check(argument);
         return waitFor((round) => this.queryForWait(round, ownKey, argument, plan.call), plan);
@@ -325,7 +325,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   }
 
   private queryLater(key: K, arg: Query, call: CallSettings): Promise<QueryRet | undefined> {
-    const [ownKey, argument] = [copyKey(key) as K, copyValue(arg) as Query];
+    const [ownKey, argument] = [copyKey(key) as K, copyQuery(arg) as Query];
     return this.callLater("refuseQuery", call, (rest) =>
       this.sendQuery(ownKey, argument, rest, this.find()),
     );

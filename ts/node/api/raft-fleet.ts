@@ -6,8 +6,7 @@ import { dashboardUrl } from "../../admin/dashboard/url.ts";
 import type { GroupWithoutLeader } from "../../admin/group-survey.ts";
 import type { RecoverOptions } from "../../admin/types.ts";
 import { checkElectionTimeout } from "../../admin/versions.ts";
-import { copyArgument } from "../../base/codec/argument.ts";
-import { encodeValue } from "../../base/codec/value.ts";
+import { copyArgument, encodeQuery } from "../../base/codec/argument.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -449,7 +448,7 @@ export class RaftFleetFunctions {
   }
 
   private async sendQuery(group: string, arg: unknown, call: CallSettings): Promise<unknown> {
-    const request = encodeValue(arg);
+    const request = encodeQuery(arg);
     const core = await this.gatewayAfterYield();
     if (call.signal?.aborted) throw callError("ABORTED", "not applied", { group });
     const rest = await afterLookup(core, group, call, (it) => it);
