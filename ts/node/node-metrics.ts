@@ -318,10 +318,13 @@ function cache(out: Exposition, keyspaces: LocalKeyspaces): void {
 }
 
 function groups(out: Exposition, core: Core): void {
+  const unavailable = new Set(Object.values(unavailableGroups(core)).flat());
   let leader = 0;
   let follower = 0;
   for (const id of [FLEET_GROUP, ...core.groups.storedGroups()]) {
-    if (core.host.replica(id)?.leading) leader++;
+    const replica = core.host.replica(id);
+    // The leader of an idle group does not step down when it loses its quorum.
+    if (replica?.leading && !unavailable.has(replica.name)) leader++;
     else follower++;
   }
   out.gauge("groups", "Groups of which this node holds a replica, by its role.", [
@@ -331,7 +334,7 @@ function groups(out: Exposition, core: Core): void {
   out.gauge(
     "groups_without_leader",
     "Groups of this node that have no leader that can take calls.",
-    Object.values(unavailableGroups(core)).flat().length,
+    unavailable.size,
   );
   const count = (name: keyof RaftKVEvents) => core.events.counts.get(name) ?? 0;
   out.counter("leader_changes_total", "Leader changes that this node saw.", count("leaderChange"));

@@ -365,6 +365,28 @@ test("manages a cluster through any node, and exits with 3 if it is degraded", a
   expect(output).toContain(`! node ${name} has been unreachable since`);
 });
 
+test("status tells a lost majority from a lost node, and names the groups in one line", async () => {
+  const { nodes } = await startCluster(3, { admin: { port: 0 } }, scratchDirectory);
+  const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  await waitForActiveNodes(nodes, 3);
+  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  const policy = { minShards: 3, maxShards: 3 };
+  await Promise.all(nodes.map(({ kv }) => openStore({ kv, policy })));
+  await eventually("five groups with three voters", async () => {
+    const groups = await first.fleet.admin.groups();
+    return groups.filter((it) => it.members.length === 3 && it.state === "ok").length === 5;
+  });
+  await Promise.all([second.close(), third.close()]);
+  await eventually("no leaders", async () => {
+    return (await first.fleet.admin.status()).groups.withoutLeader === 5;
+  });
+  const { code, output } = await raftKv(["status", "--connect", `${first.fleet.adminAddress}`]);
+  expect(code).toBe(3);
+  expect(output).toMatch(/^health +unavailable: no group has a leader$/m);
+  expect(output).toMatch(/^! 5 groups have no leader, such as \S+, \S+, \S+; /m);
+  expect(output).not.toMatch(/^! group /m);
+});
+
 test("drain names the unreachable node that blocks it", async () => {
   const { nodes } = await startCluster(3, { admin: { port: 0 } }, scratchDirectory);
   const [first, second, third] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];

@@ -174,6 +174,9 @@ it.each(["leader", "follower"])("a %s without a quorum counts as no leader", asy
   const others = nodes.filter((node) => node !== survivor);
   await Promise.all(others.map((node) => node.close()));
   await eventually("the gauge", async () => (await withoutLeader()) === 3);
+  const text = await survivor.metrics();
+  expect(text).toContain('raftkv_groups{role="leader"} 0\n');
+  expect(text).toContain('raftkv_groups{role="follower"} 3\n');
 });
 
 it("a store that only one member has opened is reported, until a client opens it", async () => {

@@ -17,6 +17,8 @@ import type { Column, Line, Screen } from "../screen.ts";
 
 /** The clients that the text lists. */
 const CLIENT_ROWS_MAX = 10;
+/** The groups without a leader that the text names. */
+const LEADERLESS_NAMED_MAX = 3;
 
 export const status: CliCommand = {
   name: "status",
@@ -34,9 +36,13 @@ export const status: CliCommand = {
       return code;
     }
     const { nodes, groups } = view;
+    const problems = summarize(view.problems);
     const health = view.healthy
       ? screen.paint("healthy", "green")
-      : screen.paint(`degraded: ${pluralize(view.problems.length, "problem")}`, "red");
+      : screen.paint(
+          outageOf(groups) ?? `degraded: ${pluralize(problems.length, "problem")}`,
+          "red",
+        );
     const moving = groups.moving === 0 ? "" : `, ${groups.moving} changing membership`;
     const rows: (readonly [string, ...Line])[] = [
       ["cluster", `${view.clusterName} `, screen.paint(`(${view.clusterId})`, "dim")],
@@ -77,7 +83,7 @@ export const status: CliCommand = {
       rows.push(["commits", `${totals}; ${pluralize(lockedKeys, "key")} locked${oldest}`]);
     }
     for (const [name, ...text] of rows) screen.line(`${name.padEnd(10)} `, ...text);
-    for (const problem of view.problems) screen.line(screen.paint(`! ${problem}`, "red"));
+    for (const problem of problems) screen.line(screen.paint(`! ${problem}`, "red"));
     for (const warning of view.warnings ?? []) screen.line(screen.paint(`! ${warning}`, "yellow"));
     const work = [...view.transfers.map(transferText), ...(view.snapshots ?? []).map(snapshotText)];
     for (const text of work) screen.line(screen.paint(`~ ${text}`, "yellow"));
@@ -101,6 +107,25 @@ export const status: CliCommand = {
     return code;
   },
 };
+
+/** Describes a state in which calls fail, or returns `undefined`. */
+function outageOf({ total, withoutLeader }: StatusView["groups"]): string | undefined {
+  if (withoutLeader === 0) return undefined;
+  if (withoutLeader === total) return "unavailable: no group has a leader";
+  return `partly unavailable: no leader in ${withoutLeader} of ${total} groups`;
+}
+
+/** Joins the lines for groups without a leader, which would otherwise bury their cause. */
+function summarize(problems: readonly string[]): readonly string[] {
+  const groupOf = (problem: string) => /^group (.+) has no leader$/.exec(problem)?.[1];
+  const names = problems.flatMap((problem) => groupOf(problem) ?? []);
+  if (names.length <= LEADERLESS_NAMED_MAX) return problems;
+  const some = names.slice(0, LEADERLESS_NAMED_MAX).join(", ");
+  return [
+    ...problems.filter((problem) => groupOf(problem) === undefined),
+    `${count(names.length)} groups have no leader, such as ${some}; raft-kv groups lists them`,
+  ];
+}
 
 function callsSummary({ commands, queries, failures }: CallsView): string {
   const asked = `${count(queries)} ${queries === 1 ? "query" : "queries"}`;
