@@ -43,6 +43,7 @@ it("describes a job in each state", async () => {
   let finish = (): void => undefined;
   await using _ = queue.work(async ({ updateProgress }) => {
     await expectCode(() => updateProgress("x".repeat(5_000)), "INVALID_OPTION");
+    await expect(async () => updateProgress("x".repeat(5_000))).rejects.toThrow("report that key");
     await updateProgress({ frames: 7 });
     await new Promise<void>((resolve) => {
       finish = resolve;

@@ -70,6 +70,11 @@ const ENCODING_RATIO_MAX = 8;
 export const NO_SETTINGS: Settings = {};
 
 const RECORD_BYTES_MAX = { data: JOB_BYTES_MAX, result: JOB_BYTES_MAX, progress: 4_096 };
+const KEY_ADVICE = {
+  data: "put that key in the job",
+  result: "return that key from the handler",
+  progress: "report that key or a summary",
+};
 
 /** Encodes a job's data, result or progress. @throws `INVALID_OPTION` or `DATA_CLONE` */
 export function toRecord(
@@ -81,7 +86,7 @@ export function toRecord(
   const record = encodeRecord(value, settings, bytesMax);
   if (record !== null && bytesOf(record) <= bytesMax) return record;
   throw optionError(
-    `The job's ${what} is too large: the limit is ${bytesMax} bytes. Store it under a separate key, and put that key in the job.`,
+    `The job's ${what} is too large: the limit is ${bytesMax} bytes. Store it under a separate key, and ${KEY_ADVICE[what]}.`,
   );
 }
 

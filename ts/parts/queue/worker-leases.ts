@@ -24,8 +24,8 @@ export interface Job<Data = unknown> {
    */
   readonly signal: AbortSignal;
   /**
-   * Publishes the job's progress, which `Queue.get` returns, and renews its lease. A
-   * report that cannot be stored, for example during a failover, is dropped.
+   * Publishes the job's progress, which `Queue.get` returns, and renews its lease. A valid
+   * report that does not reach the queue, for example during a failover, is dropped.
    *
    * @param progress - Any storable value of up to 4 KiB, such as a percentage.
    * @throws `INVALID_OPTION` if it is larger, and `DATA_CLONE`.

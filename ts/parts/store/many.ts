@@ -33,9 +33,12 @@ function partialError(settled: readonly PromiseSettledResult<unknown>[]): RaftKV
   const count = (outcome: WriteOutcome) => outcomes.filter((it) => it === outcome).length;
   const at = settled.findIndex(({ status }) => status === "rejected");
   const cause = (settled[at] as PromiseRejectedResult).reason as RaftKVError;
+  const inDoubt = count("unknown") === 0 ? "" : `, and ${count("unknown")} may have been`;
+  const isPartial = count("applied") > 0;
   const message =
     `${count("applied")} of ${outcomes.length} writes were applied, ${count("not applied")} were ` +
-    `not, and ${count("unknown")} may have been; error.outcomes says which. ` +
+    `not${inDoubt}; error.outcomes says which. ` +
+    (isPartial ? 'A call that is partly applied has the outcome "unknown". ' : "") +
     `The first failure is at index ${at}: ${cause.message}`;
   const outcome = count("not applied") === outcomes.length ? "not applied" : "unknown";
   const { code, action, keyspace, index, shard, group, node } = cause;
