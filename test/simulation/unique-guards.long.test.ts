@@ -21,7 +21,7 @@ const BUGS: readonly KnownBug[] = [
   },
   {
     name: "a transaction's terms are not checked",
-    inject: () => patch(ShardTransactions.prototype, "checkTerms", () => proceedUnchecked),
+    inject: () => patch(ShardTransactions.prototype, "afterCheck", () => proceedUnchecked),
     violation: DUPLICATE,
     seed: 1,
   },
@@ -39,7 +39,7 @@ const BUGS: readonly KnownBug[] = [
   },
 ];
 
-function proceedUnchecked(...[, , , proceed]: [unknown, unknown, unknown, () => void]): void {
+function proceedUnchecked(...[, , proceed]: [unknown, unknown, () => void]): void {
   proceed();
 }
 

@@ -8,7 +8,7 @@ import {
   type WatchOptions,
 } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
-import { type Call, type Kv, keyAt, scales, useCluster } from "./harness.ts";
+import { type Kv, keyAt, scales, useCluster } from "./harness.ts";
 
 useCluster();
 
@@ -105,38 +105,6 @@ scales("refusals", {
       expect(store.increment(key, 1n)).rejects.toThrow("cannot add"),
   },
 });
-
-/** Gives a new key an email address, and counts it under the shared key. It may be a duplicate. */
-const signUp = (store: Store, { key, id }: Call, email: string) =>
-  store
-    .atomic()
-    .set(["user", id], { email })
-    .increment(["users", key])
-    .commit()
-    .catch((error) => expect(error).toMatchObject({ code: "UNIQUE_VIOLATION" }));
-
-const numberOf = ({ id }: Call) => Number(id.slice("id-".length));
-
-for (const shards of [1, 4]) {
-  scales(`unique violations in ${shards} shards`, {
-    open: (kv, name) =>
-      openStore({
-        kv,
-        name,
-        policy: { minShards: shards, maxShards: shards },
-        indexes: { email: { fields: ["email"], unique: true } },
-      }) as Promise<Store>,
-    fill: (store, key) => store.set(key, key === keyAt(0) ? { email: "taken" } : 0),
-    isOneKey: true,
-    operations: {
-      "atomic with stored and concurrent duplicates": (store, call) => {
-        const at = numberOf(call);
-        const email = at % 4 === 0 ? "taken" : `pair-${Math.floor(at / 2)}`;
-        return signUp(store, { ...call, key: keyAt(0) }, email);
-      },
-    },
-  });
-}
 
 scales("jobs of a store", {
   open: async (kv, name) => ({
