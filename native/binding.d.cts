@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (c8a99d63ccd707c8) by `npm run build`. Private.
+// Generated from crates/addon/src (573795877a2da453) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -304,9 +304,10 @@ export declare class NativeEngine {
   completeRun(ticket: number, outcome: number, results: Uint8Array): boolean
   /**
    * Copies the first `byteLength` bytes and proposes them as an entry. An "entry applied" or
-   * "entry failed" event with this `number` reports the result.
+   * "entry failed" event with this `number` reports the result. The engine sends the `replies`
+   * to "run" events if the shard accepts the whole entry.
    */
-  propose(group: number, number: number, entry: Uint8Array, byteLength: number): void
+  propose(group: number, number: number, entry: Uint8Array, byteLength: number, replies?: Uint8Array | undefined | null): void
   /**
    * Sets whether the engine takes a shard's puts. Returns the index of the last "puts applied"
    * event, or infinity while puts are unfinished. Those precede the next proposed entry.

@@ -38,7 +38,7 @@ export interface OpenGroup {
   /** The state of a native shard, which applies the log whether or not a module is bound. */
   readonly shard: StandaloneShard | null;
   /** Proposal numbers of this node's unapplied entries, by log index. */
-  readonly proposals: Map<number, number>;
+  readonly proposals: Map<number, { readonly number: number; readonly replies: Uint8Array }>;
   /** The clock for commands that the JS runtime executes. */
   readonly time: GroupTime;
   /** The last index delivered or applied. */
@@ -391,7 +391,7 @@ export abstract class EngineCore {
     { proposals: authors }: OpenGroup,
     index: number,
   ): void {
-    for (const [at, number] of authors) {
+    for (const [at, { number }] of authors) {
       if (at > index) continue;
       authors.delete(at);
       this.push(eventFrames.notTaken(group, number, true));

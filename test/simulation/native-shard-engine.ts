@@ -95,7 +95,13 @@ export class NativeShardEngine extends EngineCore {
     }
   }
 
-  propose(id: number, number: number, entry: Uint8Array, byteLength: number): void {
+  propose(
+    id: number,
+    number: number,
+    entry: Uint8Array,
+    byteLength: number,
+    replies?: Uint8Array | null,
+  ): void {
     const open = this.open.get(id);
     const group = this.world.groups.get(id);
     const { time } = this.world;
@@ -108,7 +114,7 @@ export class NativeShardEngine extends EngineCore {
     group.append(entry.slice(0, byteLength), (outcome, index) => {
       const isToCome =
         outcome === "applied" && this.open.get(id) === open && open.deliveredIndex < index;
-      if (isToCome) open.proposals.set(index, number);
+      if (isToCome) open.proposals.set(index, { number, replies: replies ?? NOTHING });
       else this.push(eventFrames.notTaken(id, number, outcome !== "lost"));
     });
   }
@@ -373,9 +379,22 @@ export class NativeShardEngine extends EngineCore {
     const shard = open.shard as StandaloneShard;
     const { changes } = shard.info();
     const told = shard.apply(index, entry);
-    const number = open.proposals.get(index);
+    const proposal = open.proposals.get(index);
     open.proposals.delete(index);
-    if (number !== undefined)
-      this.push(eventFrames.taken(group, { number, index, since: changes }, told));
+    if (proposal === undefined) return;
+    this.push(eventFrames.taken(group, { number: proposal.number, index, since: changes }, told));
+    if (told.length === 0) this.reply(group, index, Buffer.from(proposal.replies));
+  }
+
+  /** Sends the replies of an accepted entry before the JS runtime knows of it. */
+  private reply(id: number, index: number, replies: Buffer): void {
+    const group = this.world.groups.get(id);
+    if (group === undefined || replies.length === 0) return;
+    this.publishCommitIndex(group, index);
+    for (let at = 0; at < replies.length; ) {
+      const [ticket, start] = [Number(replies.readBigUInt64LE(at)), at + 12];
+      at = start + replies.readUInt32LE(at + 8);
+      this.completeRun(ticket, RUN_OUTCOME.done, replies.subarray(start, at));
+    }
   }
 }

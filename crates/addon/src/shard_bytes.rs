@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use napi::bindgen_prelude::Buffer;
 use raft_kv_engine::{Outcome, OwnedRecords, Record};
 use raft_kv_state::{
@@ -13,6 +14,19 @@ use crate::errors::{Result, invalid};
 use crate::limits::{ID_MAX, KEYS_PAGE_BYTES};
 
 const RECORD_HEADER_BYTES: usize = 28;
+
+/// Decodes the tickets and results that accompany a proposal, or returns `None` if they are malformed.
+pub fn decode_replies(mut list: &[u8]) -> Option<Vec<(u64, Bytes)>> {
+    let mut replies = Vec::new();
+    while !list.is_empty() {
+        let (ticket, rest) = list.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (results, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        replies.push((u64::from_le_bytes(*ticket), Bytes::copy_from_slice(results)));
+        list = rest;
+    }
+    Some(replies)
+}
 
 /// Encodes a record for `findRecord`.
 pub fn encode_record(record: &Record) -> Buffer {

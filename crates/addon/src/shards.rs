@@ -14,8 +14,8 @@ use crate::{
     limits::ID_MAX,
     promise::promise,
     shard_bytes::{
-        encode_answer, encode_chunks, encode_expiry_batch, encode_hook_events, encode_id_lookup,
-        encode_record, expiry_limits, id_name, put_item, record_to_vec,
+        decode_replies, encode_answer, encode_chunks, encode_expiry_batch, encode_hook_events,
+        encode_id_lookup, encode_record, expiry_limits, id_name, put_item, record_to_vec,
     },
 };
 
@@ -46,16 +46,26 @@ impl NativeEngine {
     }
 
     /// Copies the first `byteLength` bytes and proposes them as an entry. An "entry applied" or
-    /// "entry failed" event with this `number` reports the result.
+    /// "entry failed" event with this `number` reports the result. The engine sends the `replies`
+    /// to "run" events if the shard accepts the whole entry.
     #[napi(catch_unwind)]
-    pub fn propose(&self, group: f64, number: f64, entry: &[u8], byte_length: f64) -> Result<()> {
+    pub fn propose(
+        &self,
+        group: f64,
+        number: f64,
+        entry: &[u8],
+        byte_length: f64,
+        replies: Option<&[u8]>,
+    ) -> Result<()> {
         let (group, number) = (id("group", group)?, self::number("number", number)?);
         let length = integer("byteLength", byte_length, entry.len() as u64)? as usize;
         if length == 0 {
             return Err(invalid("entry must not be empty"));
         }
+        let replies = decode_replies(replies.unwrap_or_default())
+            .ok_or_else(|| invalid("the list of replies is malformed"))?;
         self.delivery.with_engine(|engine| {
-            engine.propose(group, number, &entry[..length]);
+            engine.propose_with_replies(group, number, &entry[..length], replies);
             Ok(())
         })
     }

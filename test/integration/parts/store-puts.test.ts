@@ -72,10 +72,11 @@ async function openEverywhere() {
   return { name, nodes, leader, follower, client: await callerOf(client, name) };
 }
 
-it("answers a client while the leader's event loop is blocked, and the leader reads the write", async () => {
+/** A node that has cached `value`, and a client in a worker thread that sets `done` once it has written. */
+async function leaderAndWorker(value: unknown) {
   const node = await openNode({ listen: "127.0.0.1:0" });
   const { store } = await callerOf(node, "blocked");
-  await store.set("key", "old");
+  await store.set("key", value);
   const done = new Int32Array(new SharedArrayBuffer(4));
   const seeds = (await node.fleet.admin.nodes()).map(({ address }) => address);
   const worker = new Worker(new URL("../process/programs/put-worker.mjs", import.meta.url), {
@@ -83,13 +84,36 @@ it("answers a client while the leader's event loop is blocked, and the leader re
   });
   onTestFinished(async () => void (await worker.terminate()));
   await once(worker, "message");
-  expect(await store.get("key")).toBe("old");
-  worker.postMessage("write");
+  expect(await store.get("key")).toBe(value);
+  return { node, store, worker, done };
+}
+
+it("answers a client while the leader's event loop is blocked, and the leader reads the write", async () => {
+  const { node, store, worker, done } = await leaderAndWorker("old");
+  worker.postMessage("put");
   expect(Atomics.wait(done, 0, 0, 20_000)).not.toBe("timed-out");
   // No event has been handled since the old value was cached.
   expect(await store.get("key")).toBe("new");
   expect(await once(worker, "message")).toEqual([[false, true]]);
   expect(metricOf(await node.fleet.metrics(), "engine_writes_total")).toBeGreaterThan(0);
+});
+
+it("answers a command while the leader's event loop is blocked after proposing it", async () => {
+  const { node, store, worker, done } = await leaderAndWorker(1);
+  const { engine } = coreOf(node);
+  const propose = engine.propose.bind(engine);
+  const seen = new Promise((resolve) => {
+    vi.spyOn(engine, "propose").mockImplementationOnce((...args) => {
+      propose(...args);
+      const wait = Atomics.wait(done, 0, 0, 20_000);
+      // The read starts before the host hears of the commit.
+      resolve(Promise.all([wait !== "timed-out", store.get("key")]));
+    });
+  });
+  const answered = once(worker, "message");
+  worker.postMessage("command");
+  expect(await seen).toEqual([true, 2]);
+  expect(await answered).toEqual([[2]]);
 });
 
 it("does not let the handle of a removed store write to a cache of the same name", async () => {

@@ -106,11 +106,17 @@ export class PutEngine extends SimulatedEngine {
     this.advance(group, sender);
   }
 
-  override propose(group: number, number: number, entry: Uint8Array, length: number): void {
+  override propose(
+    group: number,
+    number: number,
+    entry: Uint8Array,
+    length: number,
+    replies?: Uint8Array | null,
+  ): void {
     const [{ time }, copy] = [this.world, entry.slice(0, length)];
     const due = time.now + time.between(ROUND_WAIT_MS_MAX, ENTRY_WAIT_MS_MAX);
     this.proposedAt = Math.max(due, this.proposedAt + 0.001);
-    const propose = () => super.propose(group, number, copy, length);
+    const propose = () => super.propose(group, number, copy, length, replies);
     time.schedule(this.owner, this.proposedAt - time.now, propose);
   }
 

@@ -154,7 +154,7 @@ export class Ticket {
   isProposed = false;
   /** The results for a remote sender, created on demand. */
   results: TicketResults | null = null;
-  private readonly number: number;
+  readonly number: number;
   private readonly engine: Pick<NativeEngine, "completeRun">;
   private readonly submitter: Submitter | null;
   private left = 0;
@@ -206,6 +206,21 @@ export class Ticket {
   overtakes({ again }: Ticket): boolean {
     for (const hash of this.again ?? []) if (again?.has(hash)) return true;
     return false;
+  }
+
+  /**
+   * The reply once `calls` have settled with their present results. `null` if it would be local,
+   * incomplete or large, or would request a retry.
+   */
+  replyAfter(calls: readonly Call[]): Uint8Array | null {
+    if (this.submitter !== null || calls.length !== this.left || this.needsRetry) return null;
+    // A copy, because results that are not committed must never be sent ahead.
+    const results = this.results?.copy() ?? new TicketResults((calls[0] as Call).sender);
+    for (const { request, result } of calls) {
+      if (!isFinal(result)) return null;
+      results.add(request, result);
+    }
+    return results.areMany ? null : results.encoded();
   }
 
   /** Sends the reply. */
@@ -342,6 +357,15 @@ export class TicketResults {
   add(request: number, result: Result): void {
     this.answers.set(request, packAnswer(result));
     this.bytes += estimateResultBytes(result);
+  }
+
+  /** Copies the results that the node has not confirmed, including a part in flight. */
+  copy(): TicketResults {
+    const copy = new TicketResults(this.sender);
+    for (const [request, answer] of this.answers) copy.answers.set(request, answer);
+    // A part that the node refused stays among the answers.
+    copy.bytes = this.bytes + (this.isSending || this.isRefused ? this.partBytes : 0);
+    return copy;
   }
 
   /** Whether the results exceed the target message size. */

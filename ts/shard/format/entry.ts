@@ -137,10 +137,15 @@ export class EntryWriter {
     endSized(this.entry, section);
   }
 
-  /** Proposes the entry under the given proposal number. */
-  propose(engine: Pick<NativeEngine, "propose">, group: number, number: number): void {
+  /** Proposes the entry under the given proposal number, with the replies that it completes. */
+  propose(
+    engine: Pick<NativeEngine, "propose">,
+    group: number,
+    number: number,
+    replies?: Uint8Array,
+  ): void {
     const { bytes, length } = this.entry;
-    engine.propose(group, number, bytes, length);
+    engine.propose(group, number, bytes, length, replies);
     if (bytes.length <= BUFFER_BYTES_MAX) idle = this;
   }
 

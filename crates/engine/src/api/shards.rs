@@ -72,6 +72,18 @@ impl Engine {
     /// same `number` reports the outcome. It fails
     /// unless this node leads in the term of the last [`Self::host_ready`].
     pub fn propose(&self, group: u32, number: u64, entry: &[u8]) {
+        self.propose_with_replies(group, number, entry, Vec::new());
+    }
+
+    /// Like [`Self::propose`]. If the shard accepts the whole entry, the engine completes each ticket
+    /// in `replies` with its results, so that the senders do not wait for the host.
+    pub fn propose_with_replies(
+        &self,
+        group: u32,
+        number: u64,
+        entry: &[u8],
+        replies: Vec<(u64, Bytes)>,
+    ) {
         let Some(open) = self.0.find(group) else {
             let unknown = false;
             return self.0.events.push(Event::EntryFailed {
@@ -93,6 +105,7 @@ impl Engine {
             term,
             stored,
             paced,
+            replies,
         });
         self.0.proposer.list(&Destination::Local(open));
         self.0.proposer.notify();

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use openraft::errors::ClientWriteError;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::raft::ClientWriteResult;
 use raft_kv_state::Entry;
 
+use crate::commands::forwarding::Outcome;
 use crate::commands::proposer::Proposer;
 use crate::entries::{PacedEntry, STORED_HEADER_BYTES};
 use crate::groups::{Group, HostEntry};
@@ -30,6 +32,7 @@ impl Proposer {
                 group: group.clone(),
                 paced: entry.paced,
                 number: entry.number,
+                replies: entry.replies,
                 is_reported: false,
             };
             // A malformed entry in the log would stop every replica.
@@ -63,6 +66,7 @@ struct OutcomeReporter {
     group: Arc<Group>,
     paced: PacedEntry,
     number: u64,
+    replies: Vec<(u64, Bytes)>,
     is_reported: bool,
 }
 
@@ -71,15 +75,30 @@ impl OutcomeReporter {
         let (group, number) = (self.group.id, self.number);
         match result.map(|response| response.data) {
             Ok(Applied::Native(result)) => {
+                // A state that was rebuilt meanwhile reports neither refusals nor effects.
+                let is_accepted = result.encoded.is_empty() && !result.effects.is_empty();
+                let index = result.index;
                 self.send(Event::EntryApplied {
                     group,
                     number,
                     result,
                 });
+                if is_accepted && !self.replies.is_empty() {
+                    self.reply(index);
+                }
             }
             // Rejected before being appended.
             Err(ClientWriteError::ForwardToLeader(_)) => self.report_failure(false),
             Ok(Applied::Queued(_)) | Err(_) => self.report_failure(true),
+        }
+    }
+
+    /// Answers the senders. Their next requests queue behind the entry's event, and the published
+    /// index keeps the host from serving an older value until it has handled that event.
+    fn reply(&mut self, index: u64) {
+        self.group.replica.lease.announce_commit(index);
+        for (ticket, results) in self.replies.drain(..) {
+            self.proposer.runs.give(ticket, Outcome::Applied(results));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -22,6 +22,8 @@ pub(crate) struct HostEntry {
     /// Reserved header space, followed by the entry.
     pub(crate) stored: BytesMut,
     pub(crate) paced: PacedEntry,
+    /// The tickets to complete if the whole entry is accepted, each with its results.
+    pub(crate) replies: Vec<(u64, Bytes)>,
 }
 
 /// Ties a local replica to its openraft handle and proposal queues.

@@ -6,9 +6,12 @@ const { seeds, name, done } = workerData;
 const client = await connect({ seeds, logger: null });
 const store = await openStore({ kv: client.kv, name });
 await store.set("warm", 0);
-parentPort.once("message", async () => {
+const put = async () => {
   await store.set("key", "new");
-  const results = [await store.setIfAbsent("key", "other"), await store.delete("warm")];
+  return [await store.setIfAbsent("key", "other"), await store.delete("warm")];
+};
+parentPort.once("message", async (kind) => {
+  const results = kind === "command" ? [await store.increment("key")] : await put();
   Atomics.store(done, 0, 1);
   Atomics.notify(done, 0);
   await client.close();

@@ -55,6 +55,7 @@ import {
   type ControlSection,
   InFlightEntries,
 } from "./proposals.ts";
+import { encodeReplies } from "./replies.ts";
 import { type IdSettings, ShardIds, type ShardIdsContext } from "./shard-ids.ts";
 
 /** Changed keys at which an entry is always proposed, because its own cost no longer matters. */
@@ -750,7 +751,12 @@ export class KeyQueues {
     this.admission.proposed(writer.length, end - from);
     const { length } = writer;
     writer.proposeLeadingFragments(engine, group, () => this.inFlight.add([], 0, 0));
-    writer.propose(engine, group, this.inFlight.add(written, first, length));
+    writer.propose(
+      engine,
+      group,
+      this.inFlight.add(written, first, length),
+      encodeReplies(written),
+    );
     return end;
   }
 }

@@ -170,8 +170,8 @@ impl RaftClient {
         let (previous, committed) = (request.prev_log_id, request.leader_commit);
         let last = request.entries.last().map(|entry| entry.log_id);
         let term = request.vote.leader_id().term;
-        // A native shard's results come from the leader's host, so only read leases can expose an
-        // entry before that host has seen it.
+        // A native shard's results come from its leader, so a follower can expose an entry only
+        // under a read lease.
         if let Some(commit) = committed
             && (self.replica.shard.is_none() || self.replica.read_grants.exposes(commit.index))
         {
