@@ -406,6 +406,7 @@ describe("setMany and deleteMany", () => {
     );
     expect(error).toMatchObject({ code: "DATA_CLONE", outcome: "unknown" });
     expect(error.outcomes).toEqual(["applied", "not applied", "applied"]);
+    expect(error.message).toMatch(/^2 of 3 writes were applied, 1 were not; .* partly applied/);
     expect(await store.getMany(["a", "b", "c"])).toEqual([1, undefined, 3]);
     const aborted = await failure(() => store.deleteMany(["a"], { signal: AbortSignal.abort() }));
     expect(aborted).toMatchObject({ code: "ABORTED", outcome: "not applied" });
