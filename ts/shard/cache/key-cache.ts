@@ -3,6 +3,7 @@
 import { getHeapStatistics } from "node:v8";
 import { isShortTextKey, type Key, keyIdentity, readKey } from "../../base/codec/key.ts";
 import { Reader } from "../../base/codec/reader.ts";
+import { LIGHT_VALUE_BYTES_MAX } from "../../base/limits.ts";
 import type { Call, Callers, Ticket } from "../commands/calls.ts";
 import { type KeyIdentity, type KeyIndex, link, type Shard, unlink } from "../protocol/entry.ts";
 import type { EntryImage } from "../protocol/entry-codec.ts";
@@ -266,8 +267,13 @@ const PROBATION_KEYS = 1_024;
 const PROBATION_SLOTS: number = 2 ** 14;
 /** In a full cache, probation is limited to a tenth of the main set. */
 const NEW_SHARE_DIVISOR = 10;
-/** The size of the ghost table. A key found there skips probation on its next use. */
+/** The size of the ghost table. A key found there may skip probation on its next use. */
 const GHOST_KEYS: number = 2 ** 20;
+/**
+ * From this size on, the main set readmits only keys that were queried or have large values. It no
+ * longer fits in the CPU caches, so a command finds a small value no faster there than in the engine.
+ */
+const READMITS_ALL_BELOW_KEYS = 131_072;
 
 /**
  * The eviction policy for all cached keys on a node. In a large store most keys are used once and
@@ -291,7 +297,10 @@ export class CacheEvictor {
   private newCount = 0;
   /** The last queried key is pinned and not counted, since more queries may be waiting for it. */
   private lastQueried: AnyCachedKey | null = null;
-  /** The ghost table: fingerprints of keys evicted from probation. */
+  /**
+   * The ghost table: fingerprints of keys evicted from probation. A complemented one marks a key
+   * that was queried or had a large value.
+   */
   private readonly ghosts = new Int32Array(GHOST_KEYS);
   private valueBytes = 0;
   /** The largest value is not counted, or an oversized one would be reloaded for every call. */
@@ -307,15 +316,15 @@ export class CacheEvictor {
   asked(key: AnyCachedKey): void {
     if (this.lastQueried !== null) this.lastQueried.isInUse = false;
     this.lastQueried = key;
+    this.ghosts[key.fingerprint & (GHOST_KEYS - 1)] = ~key.fingerprint;
   }
 
   add(key: AnyCachedKey): void {
-    const { fingerprint } = key;
     this.misses++;
     if (
       this.newCount === PROBATION_SLOTS ||
       this.keys.length < this.directKeysMax ||
-      this.ghosts[fingerprint & (GHOST_KEYS - 1)] === fingerprint
+      this.readmits(key)
     ) {
       this.promote(key);
       return;
@@ -389,8 +398,18 @@ export class CacheEvictor {
       this.promote(key);
       return;
     }
-    this.ghosts[key.fingerprint & (GHOST_KEYS - 1)] = key.fingerprint;
+    const { fingerprint, bytes } = key;
+    const slot = fingerprint & (GHOST_KEYS - 1);
+    const isMarked = bytes > LIGHT_VALUE_BYTES_MAX || this.ghosts[slot] === ~fingerprint;
+    this.ghosts[slot] = isMarked ? ~fingerprint : fingerprint;
     key.holder?.drop(key);
+  }
+
+  /** Whether the key was evicted from probation and is worth keeping this time. */
+  private readmits({ fingerprint }: AnyCachedKey): boolean {
+    const ghost = this.ghosts[fingerprint & (GHOST_KEYS - 1)];
+    if (ghost === ~fingerprint) return true;
+    return ghost === fingerprint && this.keys.length < READMITS_ALL_BELOW_KEYS;
   }
 
   private promote(key: AnyCachedKey): void {

@@ -76,6 +76,27 @@ it("beyond its initial size, the cache keeps only keys that are used again", () 
   expect([keys.find("soon"), keys.find("late")]).toEqual([soon, late]);
 });
 
+it("a large cache readmits queried keys and large values, but not small values that are only written", () => {
+  const heap = new CacheEvictor(2 ** 40);
+  const { keys, add } = keysOf(1, heap);
+  for (let at = 0; at < 140_000; at++) {
+    add(`hot ${at}`).isInUse = true;
+    heap.trim();
+  }
+  const cachedAfterUse = (round: number) => {
+    keys.weigh(add("written"), 200);
+    keys.weigh(add("large"), 10_000);
+    heap.asked(add("queried"));
+    for (let at = 0; at < 2_000; at++) {
+      add(`${round}-${at}`);
+      heap.trim();
+    }
+    return ["written", "large", "queried"].filter((name) => keys.find(name) !== undefined);
+  };
+  expect(cachedAfterUse(1)).toEqual([]);
+  expect(cachedAfterUse(2)).toEqual(["large", "queried"]);
+});
+
 it("keys that are queried only once are evicted", () => {
   const heap = new CacheEvictor(2 ** 40);
   const { index, add } = keysOf(1, heap);
