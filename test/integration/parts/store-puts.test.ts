@@ -72,6 +72,16 @@ async function openEverywhere() {
   return { name, nodes, leader, follower, client: await callerOf(client, name) };
 }
 
+/** A store on a single node, whose leadership cannot move, and on a client of it. */
+async function openOnOneNode() {
+  const node = await openNode({ listen: "127.0.0.1:0" });
+  const leader = { node, ...(await callerOf(node, "single")) };
+  const seeds = (await node.fleet.admin.nodes()).map(({ address }) => address as string);
+  const own = await connect({ seeds, logger: null });
+  onTestFinished(() => own.close());
+  return { leader, other: await callerOf(own, "single") };
+}
+
 /** A node that has cached `value`, and a client in a worker thread that sets `done` once it has written. */
 async function leaderAndWorker(value: unknown) {
   const node = await openNode({ listen: "127.0.0.1:0" });
@@ -238,32 +248,44 @@ it("reruns a whole batch that began on a value which a put had replaced", async 
 });
 
 it("discards a loaded value that a put has overtaken", async () => {
-  const { name, nodes, leader, follower } = await openEverywhere();
-  await follower.store.set("key", 1);
-  const { engine } = coreOf(nodes.leader);
+  const { leader, other } = await openOnOneNode();
+  const { engine } = coreOf(leader.node);
   const [tryFindRecord, findRecords] = [
     engine.tryFindRecord.bind(engine),
     engine.findRecords.bind(engine),
   ];
-  const { group: own } = replicaOf(nodes.leader, `${name}_0`);
-  let isOvertaken = false;
-  const isDelayed = (group: number, keys: Uint8Array) =>
-    !isOvertaken && group === own && Buffer.from(keys).includes("key");
+  let delayed: { readonly key: string; overtake(): Promise<void> } | undefined;
+  const isDelayed = (keys: Uint8Array) => delayed && Buffer.from(keys).includes(delayed.key);
   onTestFinished(() => void vi.restoreAllMocks());
   vi.spyOn(engine, "tryFindRecord").mockImplementation(
-    (group, key, isQuery) => !isDelayed(group, key) && tryFindRecord(group, key, isQuery),
+    (group, key, isQuery) => !isDelayed(key) && tryFindRecord(group, key, isQuery),
   );
   vi.spyOn(engine, "findRecords").mockImplementation(async (group, keys) => {
     const found = await findRecords(group, keys);
-    if (!isDelayed(group, keys)) return found;
-    isOvertaken = true;
-    await follower.store.set("key", 5);
-    await leader.store.get("other");
+    if (isDelayed(keys)) await delayed?.overtake();
     return found;
   });
   const command = vi.spyOn(storeModule, "command");
-  expect(await leader.store.increment("key")).toBe(6);
-  expect(command.mock.calls.map(([current]) => current)).toEqual([5]);
+  let tries = 0;
+  // During a pause of puts, a write goes to the host and overtakes nothing.
+  const outcome = await eventually("a put during the load", async () => {
+    const key = `key${tries++}`;
+    await other.store.set(key, 1);
+    let written: Promise<void> | undefined;
+    let isOvertaken = false;
+    const overtake = async () => {
+      delayed = undefined;
+      written = other.store.set(key, 5);
+      isOvertaken = await Promise.race([written.then(() => true), sleep(1_000).then(() => false)]);
+      await leader.store.get("other");
+    };
+    delayed = { key, overtake };
+    command.mockClear();
+    const total = await leader.store.increment(key);
+    await written;
+    return isOvertaken && { total, seen: command.mock.calls.map(([current]) => current) };
+  });
+  expect(outcome).toEqual({ total: 6, seen: [5] });
 });
 
 it("takes each token once, whichever path takes it", async () => {

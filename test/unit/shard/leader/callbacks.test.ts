@@ -1,7 +1,8 @@
 /** Commands issued from separate callbacks, as in a server's request handlers. */
 import { expect, it, vi } from "vitest";
 import type { ValuePerKey } from "../../../../ts/index.ts";
-import { coreOf } from "../../../integration/node/support/internals.ts";
+import type { Leadership } from "../../../../ts/shard/leader/leadership.ts";
+import { coreOf, replicaOf } from "../../../integration/node/support/internals.ts";
 import { openNode, scratchDirectory } from "../../../integration/node/support/nodes.ts";
 import { inCallbacks } from "../../calls/callbacks.ts";
 
@@ -22,10 +23,13 @@ async function open(dataDir = ":memory:") {
   return { node, stamp, before };
 }
 
-it("commands from separate callbacks share entries, except for the first", async () => {
+it("commands from separate callbacks share an entry until the engine's next round", async () => {
   const { node, stamp } = await open();
+  // The real answers depend on how quickly the first entry commits.
+  vi.spyOn(coreOf(node).engine, "mayPropose").mockReturnValueOnce(true).mockReturnValue(false);
   const { mock } = vi.spyOn(coreOf(node).engine, "propose");
   const calls = await inCallbacks(KEYS.length, (key) => [mock.calls.length, stamp(key)]);
+  (Reflect.get(replicaOf(node, "stamps_0").machine, "leadership") as Leadership).roundDue();
   await Promise.all(calls.flat());
   const entriesBefore = calls.map(([entries]) => entries);
   expect(entriesBefore).toEqual([0, ...new Array(KEYS.length - 1).fill(1)]);

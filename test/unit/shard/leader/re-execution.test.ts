@@ -83,6 +83,7 @@ it("commands deferred by an expiry during re-execution are rolled back", () => {
     refresh,
     observer: () => null,
     expiry: () => null,
+    checks: { termsOf: () => null },
   };
   const running = new Executor(context as unknown as ExecutorContext);
   for (const [step, now] of [END - 1, END - 1, END].entries()) {
