@@ -265,7 +265,17 @@ paths:
                   isReady: { type: boolean }
                   invalid: { type: integer }
                   invalidKeys: { type: array, items: { $ref: "#/components/schemas/Key" } }
-              example: { keyspace: store, name: owner, fields: [tenant, owner], unique: false, progress: 1, isReady: true, invalid: 0, invalidKeys: [] }
+              example:
+                {
+                  keyspace: store,
+                  name: owner,
+                  fields: [tenant, owner],
+                  unique: false,
+                  progress: 1,
+                  isReady: true,
+                  invalid: 0,
+                  invalidKeys: [],
+                }
         default: { $ref: "#/components/responses/Failure" }
   /v1/queue/jobs:
     post:
@@ -576,8 +586,16 @@ components:
       properties:
         keyspace: { type: string, description: The queue's name. }
         id: { type: string }
-        state: { $ref: "#/components/schemas/JobState", description: A job in another state is left alone. }
-        addedAt: { type: string, description: "As listed, to exclude a later job with this id. Needs `state`." }
+        state:
+          {
+            $ref: "#/components/schemas/JobState",
+            description: A job in another state is left alone.,
+          }
+        addedAt:
+          {
+            type: string,
+            description: "As listed, to exclude a later job with this id. Needs `state`.",
+          }
     JobState: { type: string, enum: [waiting, delayed, active, dead, completed] }
     Job:
       description: Times are in ISO 8601. Fields that do not apply to the job's state are omitted.

@@ -160,10 +160,11 @@ export interface NamedCalls<Key, Commands, Queries, Indexes = AnyIndexTerms, Sel
 }
 
 /** The options that `defineValue` and `defineModel` pass on to the module as they are. */
-export type ModuleOptions<Value, Key> = Pick<
-  ValuePerKey<Value, Key>,
-  "kind" | "version" | "copies" | "resolveRestoreConflict"
->;
+export interface ModuleOptions<Value, Key>
+  extends Pick<ValuePerKey<Value, Key>, "kind" | "version" | "copies"> {
+  /** Chooses the value to keep when a restore finds another one, as in `ValuePerKey`. */
+  readonly resolveRestoreConflict?: NonNullable<ValuePerKey<Value, Key>["resolveRestoreConflict"]>;
+}
 
 /** Carries a module's call signatures for the compiler. The property never exists at run time. */
 export interface CalledAs<Calls> {
