@@ -35,6 +35,7 @@ import { resting } from "./workloads/resting.ts";
 import { rolling } from "./workloads/rolling.ts";
 import { sellOut } from "./workloads/sell-out.ts";
 import { sessions } from "./workloads/sessions.ts";
+import { setMany } from "./workloads/set-many.ts";
 import { largestShard, shardSize } from "./workloads/shard-size.ts";
 import { shards } from "./workloads/shards.ts";
 import { split } from "./workloads/split.ts";
@@ -65,7 +66,7 @@ export const WORKLOADS: readonly Workload[] = [
   ],
   ...[cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, importing, idle, idleMembers, idleQueues],
-  ...[transactions, sellOut],
+  ...[transactions, sellOut, setMany],
 ];
 
 /** Selects workloads by name, in suite order. Throws on an unknown name. */
