@@ -165,7 +165,7 @@ test("a legacy shard that 0.4.0 serves can neither keep keys nor resume a scan",
   const { source, target, load, exportedKeys } = transfersOf(node);
   const [open, place] = [source.open.bind(source), target.place.bind(target)];
   source.open = async (...args) => ({ ...(await open(...args)), isSorted: false });
-  target.place = (keyspace, entries, overwrite) => place(keyspace, entries, overwrite);
+  target.place = (keyspace, entries, { overwrite }) => place(keyspace, entries, { overwrite });
   await load(numbered(1_000));
   expect(await exportedKeys()).toHaveLength(1_000);
   await expect(load(numbered(1, "other"))).rejects.toMatchObject({ code: "RESTORE_CONFLICT" });
@@ -194,4 +194,19 @@ test("an import updates a store's indexes, and stops at a taken term", async () 
   });
   expect(await store.index("email").get("7@")).toEqual(users[7]);
   expect(await store.get("eve")).toBeUndefined();
+});
+
+test("a refused import deletes no key, even while a restore holds the keyspace", async () => {
+  const node = await openNode();
+  const indexes = { email: { fields: ["email"], unique: true } } as const;
+  const store = await openStore<{ email: string }>({ kv: node.kv, indexes });
+  await store.setMany([
+    ["a", { email: "a@" }],
+    ["b", { email: "b@" }],
+  ]);
+  const { source, target, load } = transfersOf(node);
+  await target.hold(await target.begin((await source.describe()).keyspaces), "restore");
+  const taken = load([{ key: "a", value: { email: "b@" } }], true);
+  await expect(taken).rejects.toMatchObject({ code: "UNIQUE_VIOLATION" });
+  expect(await store.get("a")).toEqual({ email: "a@" });
 });

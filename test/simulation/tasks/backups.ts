@@ -95,13 +95,13 @@ export class Backups {
     const overwrite = this.tasks.chance.chance(0.5);
     for (const { entries } of backup.pieces) {
       await this.tasks.maybeSleep(site, DISK_MS_MAX);
-      const { differing, example } = await target.place(into!, entries, overwrite);
+      const { differing, example } = await target.place(into!, entries, { overwrite });
       if (differing === 0) continue;
       // An alarm may have fired since the key was restored.
       if (backup.entries.get(JSON.parse(example))?.alarms == null) {
         throw new Error(`a restore finds another value under ${example}`);
       }
-      await target.place(into!, entries, true);
+      await target.place(into!, entries, { overwrite: true });
     }
     return into!;
   }

@@ -4,6 +4,7 @@
  */
 import { type GroupOverrides, pickOverrides } from "../../base/group-overrides.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
+import type { ConflictRule } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupKeyspace } from "./types.ts";
 
@@ -182,10 +183,5 @@ export interface RestoreTarget {
    * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
    * value is skipped instead of being a conflict. A legacy shard under 0.4.0 ignores that.
    */
-  place(
-    keyspace: Registration,
-    entries: Uint8Array,
-    overwrite: boolean,
-    keepExisting?: boolean,
-  ): Promise<PlacedEntries>;
+  place(keyspace: Registration, entries: Uint8Array, rule: ConflictRule): Promise<PlacedEntries>;
 }

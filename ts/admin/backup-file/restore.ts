@@ -49,7 +49,7 @@ export async function restoreBackup(
         const send = async ({ count, entries }: EntryChunk) => {
           const reply = await (step === "check"
             ? target.check(into(keyspace), entries)
-            : target.place(into(keyspace), entries, overwrite));
+            : target.place(into(keyspace), entries, { overwrite, freesTerms: overwrite }));
           if (reply.differing > 0 && !overwrite) throw conflict(name, reply.example, isBegun);
           result.placed += reply.placed;
           result.equal += reply.equal;
@@ -103,22 +103,29 @@ async function sendTwiceIfRefused(
   overwrite: boolean,
   signal: AbortSignal | undefined,
 ): Promise<void> {
-  const refused = new Set<number>();
-  // Chunks are sent in the order in which they are read.
-  let position = 0;
-  const sendFirst = (chunk: EntryChunk) => {
-    const at = position++;
-    return send(chunk).catch((error: unknown) => {
-      if (!overwrite || !isUniqueViolation(error)) throw error;
-      refused.add(at);
-    });
+  /** Sends all selected chunks despite violations, and returns those by the chunk's position. */
+  const pass = async (isSelected: (position: number) => boolean) => {
+    const refused = new Map<number, RaftKVError>();
+    // Chunks are sent in the order in which they are read.
+    let position = 0;
+    const sendSelected = async (chunk: EntryChunk) => {
+      const at = position++;
+      if (!isSelected(at)) return;
+      await send(chunk).catch((error: unknown) => {
+        if (!overwrite || !isUniqueViolation(error)) throw error;
+        refused.set(at, error as RaftKVError);
+      });
+    };
+    await sendChunks(read(), sendSelected, { signal });
+    return refused;
   };
-  await sendChunks(read(), sendFirst, { signal });
-  if (refused.size === 0) return;
-  position = 0;
-  await sendChunks(read(), async (chunk) => (refused.has(position++) ? send(chunk) : undefined), {
-    signal,
-  });
+  const first = await pass(() => true);
+  if (first.size === 0) return;
+  const [error] = (await pass((position) => first.has(position))).values();
+  if (error === undefined) return;
+  const { code, keyspace, index, action } = error;
+  const message = `${error.message.replace(/\.$/, "")}. The refused keys may be missing until the restore is repeated`;
+  throw new RaftKVError(code, message, { cause: error, keyspace, index, action });
 }
 
 function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {

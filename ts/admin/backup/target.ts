@@ -118,15 +118,13 @@ export class ClusterTarget implements RestoreTarget {
   place(
     keyspace: Registration,
     entries: Uint8Array,
-    overwrite: boolean,
-    keepExisting = false,
+    { overwrite, keepExisting, freesTerms }: ConflictRule,
   ): Promise<PlacedEntries> {
-    const { hold, indexes } = this.ports.directory().keyspaces.get(keyspace.name)?.settings ?? {};
-    const freesTerms = overwrite && hold?.by === "restore" && indexes !== undefined;
+    const { indexes } = this.ports.directory().keyspaces.get(keyspace.name)?.settings ?? {};
     const rule = {
       overwrite,
       ...(keepExisting && { keepExisting }),
-      ...(freesTerms && { freesTerms }),
+      ...(freesTerms && indexes !== undefined && { freesTerms }),
     };
     return this.route(keyspace, entries, overwrite, (group, bytes) =>
       this.write(group, bytes, rule),

@@ -82,12 +82,11 @@ export function backupRoutes(
     }),
     postEntries("/v1/restore/check", (body) => target().check(registration(body), entries(body))),
     postEntries("/v1/restore/place", (body) =>
-      target().place(
-        registration(body),
-        entries(body),
-        body.overwrite === true,
-        body.keepExisting === true,
-      ),
+      target().place(registration(body), entries(body), {
+        overwrite: body.overwrite === true,
+        keepExisting: body.keepExisting === true,
+        freesTerms: body.freesTerms === true,
+      }),
     ),
   ];
 }

@@ -92,7 +92,8 @@ export async function importRecords(
   const write = async ({ count, entries }: ImportChunk) => {
     // Registering late keeps an unreadable input from creating a keyspace.
     registration ??= register();
-    const reply = await target.place(await registration, entries, overwrite, !overwrite);
+    const rule = { overwrite, keepExisting: !overwrite };
+    const reply = await target.place(await registration, entries, rule);
     const { placed, equal, differing, kept = 0, example } = reply;
     if (differing > 0 && !overwrite) throw cannotKeep(keyspace.name, example);
     counts.created += placed - differing;

@@ -83,8 +83,7 @@ export class RemoteCluster implements BackupSource {
       },
       check: (keyspace, entries) =>
         this.send("restore/check", keyspace, entries, { overwrite: false }),
-      place: (keyspace, entries, overwrite, keepExisting) =>
-        this.send("restore/place", keyspace, entries, { overwrite, keepExisting }),
+      place: (keyspace, entries, rule) => this.send("restore/place", keyspace, entries, rule),
     };
   }
 

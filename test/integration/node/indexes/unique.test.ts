@@ -443,7 +443,10 @@ it("restores over keys that have traded terms", async () => {
   await expectRestored();
   await store.delete(7);
   await store.set("outsider", { email: "7@" });
-  await expect(restore()).rejects.toMatchObject({ code: "UNIQUE_VIOLATION" });
+  await expect(restore()).rejects.toMatchObject({
+    code: "UNIQUE_VIOLATION",
+    message: expect.stringContaining("may be missing until the restore is repeated"),
+  });
   expect(await store.index("email").count({ prefix: ["7@"] })).toBe(1);
   await store.delete("outsider");
   await restore();
