@@ -1,6 +1,7 @@
 /** The death of the node that creates a group or keyspace must not hold up the others. */
 import { expect, test, vi } from "vitest";
 import { TRANSACTION_IDS_KEYSPACE } from "../../ts/calls/transactions/ids.ts";
+import { FLEET_GROUP } from "../../ts/cluster/placement/state.ts";
 import { RaftKVFunctions } from "../../ts/node/api/raft-kv.ts";
 import { sumModule } from "../integration/node/support/placement.ts";
 import { KEYSPACE } from "./calls.ts";
@@ -18,7 +19,7 @@ test.each(["before", "after"])(
   "a new group does not wait for a creator whose connection is lost %s it is added",
   async (when) => {
     const { time, world, nodes } = idleCluster("a", "b", "c");
-    const [caller, dead] = nodes as [Instance, Instance];
+    const [caller, ...others] = nodes as [Instance, ...Instance[]];
     const core = () => caller.lifecycle!.core();
     const groups = () => GROUPS.map((name) => core().group(name));
 
@@ -31,6 +32,10 @@ test.each(["before", "after"])(
           void time.as(owner, () => fleet!.bindGroupModule(name, sumModule));
       }
       await time.run(10_000);
+      // Adding the groups must not itself wait for the dead node.
+      const dead = others.find(
+        ({ lifecycle }) => lifecycle!.core().host.replica(FLEET_GROUP)?.leading !== true,
+      )!;
       // A paused process keeps its connections for a second.
       if (when === "after") world.pause(world.engine(dead.id)!, 60_000);
       else {

@@ -14,7 +14,12 @@ async function leads(electionTimeout: number, confirmedAfter: number) {
     electionTimeout,
     host: { replica: () => ({ leading: true, confirmed }) },
     problems: () => [],
-    engine: { statistics: () => ({}), damaged: () => null, shardInfo: () => null },
+    engine: {
+      statistics: () => ({}),
+      damaged: () => null,
+      shardInfo: () => null,
+      snapshotProgress: () => [],
+    },
     calls: { handle: () => undefined },
     storedGroups: () => [7],
     requestsInFlight: () => 0,

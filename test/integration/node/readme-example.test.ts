@@ -12,7 +12,8 @@ const SPLIT_LIMIT_MS = 5_000;
 const MERGE_LIMIT_MS = 10_000;
 
 const readme = readFileSync(new URL("../../../README.md", import.meta.url), "utf8");
-const example = /```ts\n(.*?)```/s.exec(readme)?.[1] ?? "";
+const blocks = [...readme.matchAll(/```ts\n(.*?)```/gs)].map(([, block = ""]) => block);
+const example = blocks.find((block) => block.includes("ValuePerKey")) ?? "";
 
 type Check = (actual: unknown, expected: unknown) => void;
 type Functions = {
