@@ -9,7 +9,7 @@ import type { RecoveryResult } from "../cluster/recovery/result.ts";
 import { checkBackupOptions, checkRestoreOptions, checkStatusOptions } from "./backup/options.ts";
 import { ClusterSource } from "./backup/source.ts";
 import { ClusterTarget } from "./backup/target.ts";
-import { verifyBackup } from "./backup-file/reader.ts";
+import { verifyBackup } from "./backup-file/open.ts";
 import { restoreBackup } from "./backup-file/restore.ts";
 import { saveBackup } from "./backup-file/save.ts";
 import type {

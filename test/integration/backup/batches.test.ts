@@ -2,8 +2,8 @@
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
+import { verifyBackup } from "../../../ts/admin/backup-file/open.ts";
 import type { BackupSource } from "../../../ts/admin/backup-file/ports.ts";
-import { verifyBackup } from "../../../ts/admin/backup-file/reader.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import {
@@ -99,7 +99,8 @@ test("files are written and read in batches", async () => {
   using write = vi.spyOn(Object.getPrototypeOf(handle), "write");
   using read = vi.spyOn(Object.getPrototypeOf(handle), "read");
   await batchSizes(() => 1);
-  expect([write.mock.calls.length, read.mock.calls.length]).toEqual([6, 5]);
+  // The last of each is for the manifest.
+  expect([write.mock.calls.length, read.mock.calls.length]).toEqual([7, 6]);
 });
 
 test("bounded batches return the same chunks as single reads", async () => {

@@ -17,12 +17,12 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { serializeManifest } from "../../../ts/admin/backup-file/format.ts";
+import { openBackup, verifyBackup } from "../../../ts/admin/backup-file/open.ts";
 import type {
   BackupSource,
   EntryChunk,
   Registration,
 } from "../../../ts/admin/backup-file/ports.ts";
-import { readChunks, verifyBackup } from "../../../ts/admin/backup-file/reader.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
 import { encodeValue } from "../../../ts/base/codec/value.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
@@ -81,11 +81,12 @@ class Shards implements BackupSource {
 }
 
 async function contents(directory: string): Promise<Buffer> {
-  const { keyspaces } = await verifyBackup(directory);
+  const backup = await openBackup(directory);
   const parts: Uint8Array[] = [];
-  for (const keyspace of keyspaces) {
-    for await (const { entries } of readChunks(directory, keyspace)) parts.push(entries);
+  for (const keyspace of backup.view.keyspaces) {
+    for await (const { entries } of backup.chunks(keyspace)) parts.push(entries);
   }
+  await backup.close();
   return Buffer.concat(parts);
 }
 

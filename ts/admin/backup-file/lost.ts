@@ -8,36 +8,39 @@ import { parseShardName } from "../../cluster/directory/state.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { hintFor, selectKeyspaces } from "./common.ts";
 import { HASH_VERSION } from "./format.ts";
+import type { OpenedBackup } from "./open.ts";
 import type { EntryChunk, NamedRange, SourceKeyspace } from "./ports.ts";
 import { filterRange } from "./range-filter.ts";
-import { readChunks, verifyBackup } from "./reader.ts";
 import type { BackupKeyspace, BackupOptions } from "./types.ts";
 import type { KeyspaceWriter } from "./writer.ts";
 
 /** A shard that is not read. */
 export interface LostShard extends NamedRange {
   readonly keyspace: string;
-  readonly earlier?: { readonly directory: string; readonly saved: BackupKeyspace };
+  readonly earlier?: { readonly backup: OpenedBackup; readonly saved: BackupKeyspace };
 }
 
 /**
  * Resolves the `lost` and `lostFrom` options.
  *
+ * @param backup - The backup at `lostFrom`.
  * @throws `NO_SUCH_SHARD`, `NO_SUCH_KEYSPACE`, `BACKUP_DAMAGED`, `BACKUP_FAILED`
  */
 export async function lostShards(
   keyspaces: readonly SourceKeyspace[],
-  { lost = [], lostFrom: directory, onProgress, signal }: BackupOptions,
+  backup: OpenedBackup | undefined,
+  { lost = [], onProgress, signal }: BackupOptions,
 ): Promise<LostShard[]> {
   const shards = lost.map((name) => find(keyspaces, name));
-  if (directory === undefined) return shards;
-  const backup = await verifyBackup(directory, { onProgress, signal });
-  if (backup.hashVersion !== HASH_VERSION)
-    throw incompatible(`${directory} uses a different key hash: use raft-kv ${backup.madeBy}`);
+  if (backup === undefined) return shards;
+  await backup.verify({ onProgress, signal });
+  const { location, view } = backup;
+  if (view.hashVersion !== HASH_VERSION)
+    throw incompatible(`${location} uses a different key hash: use raft-kv ${view.madeBy}`);
   return shards.flatMap((shard) =>
-    selectKeyspaces(backup.keyspaces, [shard.keyspace], directory).map((saved) => ({
+    selectKeyspaces(view.keyspaces, [shard.keyspace], location).map((saved) => ({
       ...shard,
-      earlier: { directory, saved },
+      earlier: { backup, saved },
     })),
   );
 }
@@ -78,10 +81,11 @@ async function* earlierChunks(
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntryChunk, void, undefined> {
   if (shard.earlier === undefined) return;
-  for await (const chunk of readChunks(shard.earlier.directory, shard.earlier.saved)) {
+  for await (const chunk of shard.earlier.backup.chunks(shard.earlier.saved)) {
     signal?.throwIfAborted();
-    if (chunk.range.start >= shard.end) return;
-    if (overlap(chunk.range, shard)) yield chunk;
+    const { range = shard } = chunk;
+    if (range.start >= shard.end) return;
+    if (overlap(range, shard)) yield chunk;
   }
 }
 

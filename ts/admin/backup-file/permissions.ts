@@ -7,7 +7,8 @@ import { dirname } from "node:path";
 
 /** The mode of a backup's files. */
 export const PRIVATE_FILE = 0o600;
-const PRIVATE_FOLDER = 0o700;
+/** The mode of its folders. */
+export const PRIVATE_FOLDER = 0o700;
 /** Permission masks. */
 const GROUP_AND_WORLD = 0o077;
 const WORLD = 0o007;

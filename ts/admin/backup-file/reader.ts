@@ -3,13 +3,10 @@
  * SHA-256.
  */
 import { createHash } from "node:crypto";
-import { type FileHandle, open, stat } from "node:fs/promises";
-import { join } from "node:path";
 import { legacyHookDecode } from "@exodus/bytes/encoding-browser.js";
 import { decodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { BACKUP_BATCH_BYTES, HASH_END } from "../../base/limits.ts";
-import { toBackupError } from "./common.ts";
+import { HASH_END } from "../../base/limits.ts";
 import {
   backupDamaged,
   backupFailed,
@@ -23,36 +20,40 @@ import {
   manifestChecksum,
   type Trailer,
 } from "./format.ts";
-import { revokeWorldAccess } from "./permissions.ts";
 import type { EntryChunk } from "./ports.ts";
-import type { BackupKeyspace, BackupOptions, BackupRange, BackupView } from "./types.ts";
+import { isMissingObject } from "./storage/errors.ts";
+import type { BackupStorage } from "./storage/storage.ts";
+import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
 
 /** Size of a backup's manifest. */
 const BACKUP_DESCRIPTION_BYTES_MAX = 64 * 1024 * 1024;
 
-/** Approximate number of bytes between `onProgress` calls. */
-const PROGRESS_BYTES = 1024 * 1024;
-
 /**
  * Reads the manifest, and revokes world access to the backup.
  *
+ * @returns `undefined` if there is no manifest.
  * @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`
  */
-export async function readManifest(directory: string): Promise<BackupView> {
-  const path = join(directory, MANIFEST_FILE);
-  const handle = await openFile(directory, MANIFEST_FILE);
-  let text: string;
+export async function readManifest(
+  storage: BackupStorage,
+  signal: AbortSignal | undefined,
+): Promise<BackupView | undefined> {
+  const path = storage.locate(MANIFEST_FILE);
+  const parts: Uint8Array[] = [];
+  let size = 0;
   try {
-    const { size } = await handle.stat();
-    if (size > BACKUP_DESCRIPTION_BYTES_MAX)
-      throw backupDamaged(path, "is too large for a manifest");
-    // The checksum detects bytes that this replaces.
-    text = legacyHookDecode(await handle.readFile());
+    for await (const part of storage.read(MANIFEST_FILE, { signal })) {
+      size += part.length;
+      if (size > BACKUP_DESCRIPTION_BYTES_MAX)
+        throw backupDamaged(path, "is too large for a manifest");
+      parts.push(part);
+    }
   } catch (error) {
-    throw backupFailed(`${path} cannot be read`, error);
-  } finally {
-    await handle.close();
+    if (isMissingObject(error)) return undefined;
+    throw error;
   }
+  // The checksum detects bytes that this replaces.
+  const text = legacyHookDecode(Buffer.concat(parts));
   let view: BackupView;
   let sha256: string;
   try {
@@ -66,8 +67,7 @@ export async function readManifest(directory: string): Promise<BackupView> {
     throw new RaftKVError("BACKUP_FAILED", message, { action: "fix" });
   }
   if (!isManifest(view)) throw backupDamaged(path, "does not describe a backup");
-  const files = view.keyspaces.map(({ file }) => join(directory, file));
-  await revokeWorldAccess([directory, path, ...files]);
+  await storage.revokeWorldAccess?.([MANIFEST_FILE, ...view.keyspaces.map(({ file }) => file)]);
   return view;
 }
 
@@ -81,56 +81,19 @@ function isManifest({ keyspaces }: BackupView): boolean {
   return Array.isArray(keyspaces) && keyspaces.every(isKeyspace);
 }
 
-/** Progress and cancellation of a verification. */
-export type CheckOptions = Pick<BackupOptions, "onProgress" | "signal">;
-
-/** Verifies all files of a backup. @throws `BACKUP_DAMAGED`, `BACKUP_FAILED` */
-export async function verifyBackup(
-  directory: string,
-  options: CheckOptions = {},
-): Promise<BackupView> {
-  try {
-    const view = await readManifest(directory);
-    await checkFiles(directory, view, options);
-    return view;
-  } catch (error) {
-    throw toBackupError(options.signal, error);
-  }
-}
-
-async function checkFiles(
-  directory: string,
-  view: BackupView,
-  { onProgress, signal }: CheckOptions,
-): Promise<void> {
-  let bytes = 0;
-  let reportedBytes = 0;
-  let keys = 0;
-  for (const keyspace of view.keyspaces) {
-    await checkLength(directory, keyspace);
-    for await (const chunk of readChunks(directory, keyspace)) {
-      signal?.throwIfAborted();
-      bytes += chunk.entries.length;
-      keys += chunk.count;
-      if (bytes - reportedBytes < PROGRESS_BYTES) continue;
-      reportedBytes = bytes;
-      onProgress?.({ step: "check", keyspace: keyspace.name, keys, done: bytes / view.bytes });
-    }
-  }
-}
-
 /** Yields a keyspace's chunks. Frames are verified as they are read, the whole file at the end. */
 export async function* readChunks(
-  directory: string,
+  storage: BackupStorage,
   keyspace: BackupKeyspace,
+  signal: AbortSignal | undefined,
 ): AsyncGenerator<EntryChunk & { readonly range: BackupRange }, void, undefined> {
-  const path = join(directory, keyspace.file);
+  const path = storage.locate(keyspace.file);
   const check = new FrameValidator(path, keyspace);
-  const handle = await openFile(directory, keyspace.file);
+  const parts = storage.read(keyspace.file, { signal });
   try {
     const hash = createHash("sha256");
     let at = 0;
-    for await (const frame of readFrames(handle, path, keyspace.bytes)) {
+    for await (const frame of readFrames(parts, path, keyspace.bytes)) {
       hash.update(frame);
       const content = frame.subarray(FRAME_HEADER_BYTES);
       const kind = frame.readUInt32LE(0);
@@ -146,8 +109,6 @@ export async function* readChunks(
       throw backupDamaged(path, "has a checksum mismatch");
   } catch (error) {
     throw backupFailed(`${path} cannot be read`, error);
-  } finally {
-    await handle.close();
   }
 }
 
@@ -219,72 +180,44 @@ class FrameValidator {
   }
 }
 
-async function checkLength(directory: string, { file, bytes }: BackupKeyspace): Promise<void> {
-  const path = join(directory, file);
-  const size = await stat(path).then(
-    (found) => found.size,
-    () => undefined,
-  );
-  if (size === undefined) throw backupDamaged(path, "is missing");
-  if (size === bytes) return;
-  const what = size < bytes ? "is truncated" : "is too long";
-  throw backupDamaged(path, `${what}: it has ${size} bytes and should have ${bytes}`);
-}
-
-async function openFile(directory: string, file: string): Promise<FileHandle> {
-  const path = join(directory, file);
-  try {
-    return await open(path, "r");
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") {
-      const isManifest = file === MANIFEST_FILE;
-      throw backupDamaged(
-        path,
-        isManifest ? "is missing: this directory is not a backup" : "is missing",
-      );
-    }
-    throw backupFailed(`${path} cannot be read`, error);
-  }
-}
-
 /**
- * Reads the frames of a file of `bytes` bytes, with read-ahead, and verifies their checksums.
+ * Splits a file of `bytes` bytes into frames, and verifies their checksums.
  *
  * @throws `BACKUP_DAMAGED`
  */
 async function* readFrames(
-  handle: FileHandle,
+  parts: AsyncIterable<Uint8Array>,
   path: string,
   bytes: number,
 ): AsyncGenerator<Buffer, void, undefined> {
   let at = 0;
-  /** Buffered bytes, starting at offset `at`. */
-  let ahead = Buffer.alloc(0);
-  const fill = async (wanted: number) => {
-    if (ahead.length >= wanted) return;
-    const buffer = Buffer.alloc(Math.max(wanted, Math.min(BACKUP_BATCH_BYTES, bytes - at)));
-    let filled = ahead.copy(buffer);
-    while (filled < wanted) {
-      const { bytesRead } = await handle.read(buffer, filled, buffer.length - filled, at + filled);
-      if (bytesRead === 0) throw backupDamaged(path, `is truncated at byte ${at + filled}`);
-      filled += bytesRead;
+  let number = 0;
+  let received = 0;
+  /** The bytes from `at` to `received`. They are joined only once `wanted` of them are there. */
+  let pending: Uint8Array[] = [];
+  let wanted = FRAME_HEADER_BYTES;
+  for await (const part of parts) {
+    received += part.length;
+    if (received > bytes) throw backupDamaged(path, `is too long: it should have ${bytes} bytes`);
+    pending.push(part);
+    if (received - at < wanted) continue;
+    let ahead = Buffer.concat(pending);
+    for (wanted = FRAME_HEADER_BYTES; ahead.length >= wanted; wanted = FRAME_HEADER_BYTES) {
+      const content = ahead.readUInt32LE(4);
+      wanted += content;
+      if (content > FRAME_BYTES_MAX || at + wanted > bytes)
+        throw backupDamaged(path, `has an invalid frame length at byte ${at}`);
+      if (ahead.length < wanted) break;
+      const frame = ahead.subarray(0, wanted);
+      if (!frameChecksum(number++, frame).equals(frame.subarray(8, FRAME_HEADER_BYTES)))
+        throw backupDamaged(path, `has a checksum mismatch at byte ${at}`);
+      yield frame;
+      ahead = ahead.subarray(wanted);
+      at += wanted;
     }
-    ahead = buffer.subarray(0, filled);
-  };
-  for (let number = 0; at < bytes; number++) {
-    await fill(FRAME_HEADER_BYTES);
-    const content = ahead.readUInt32LE(4);
-    const length = FRAME_HEADER_BYTES + content;
-    if (content > FRAME_BYTES_MAX || at + length > bytes) {
-      throw backupDamaged(path, `has an invalid frame length at byte ${at}`);
-    }
-    await fill(length);
-    const frame = ahead.subarray(0, length);
-    if (!frameChecksum(number, frame).equals(frame.subarray(8, FRAME_HEADER_BYTES))) {
-      throw backupDamaged(path, `has a checksum mismatch at byte ${at}`);
-    }
-    yield frame;
-    ahead = ahead.subarray(length);
-    at += length;
+    pending = [ahead];
   }
+  if (received < bytes)
+    throw backupDamaged(path, `is truncated: it has ${received} bytes and should have ${bytes}`);
+  if (at < bytes) throw backupDamaged(path, `has an incomplete frame at byte ${at}`);
 }

@@ -1,13 +1,13 @@
 /** Restores a backup. */
 import { isUniqueViolation, RaftKVError } from "../../base/errors.ts";
 import { ABANDON_ADVICE, selectKeyspaces, toBackupError } from "./common.ts";
+import { type OpenedBackup, withBackup } from "./open.ts";
 import {
   describeKeyspace,
   type EntryChunk,
   type RestoreTarget,
   type TargetKeyspace,
 } from "./ports.ts";
-import { readChunks, verifyBackup } from "./reader.ts";
 import { sendChunks } from "./send-chunks.ts";
 import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
 
@@ -18,15 +18,25 @@ const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks wait until 
  * Equal values count as restored, so an interrupted restore can be repeated. The keyspaces are held
  * from the first write to the last. A failure leaves them held, because their data is incomplete.
  */
-export async function restoreBackup(
+export function restoreBackup(
+  location: string,
+  target: RestoreTarget,
+  options: RestoreOptions = {},
+): Promise<RestoreView> {
+  const { signal } = options;
+  return withBackup(location, { signal }, (backup) => restore(backup, location, target, options));
+}
+
+async function restore(
+  backup: OpenedBackup,
   directory: string,
   target: RestoreTarget,
-  { keyspaces, overwrite = false, onProgress, signal }: RestoreOptions = {},
+  { keyspaces, overwrite = false, onProgress, signal }: RestoreOptions,
 ): Promise<RestoreView> {
   let isBegun = false;
   try {
-    const backup = await verifyBackup(directory, { onProgress, signal });
-    const wanted = selectKeyspaces(backup.keyspaces, keyspaces, "the backup");
+    await backup.verify({ onProgress, signal });
+    const wanted = selectKeyspaces(backup.view.keyspaces, keyspaces, "the backup");
     const described = wanted.map(describeKeyspace);
     const registered = await target.begin(described.map((it) => ({ ...it, indexes: undefined })));
     const into = ({ name }: BackupKeyspace) =>
@@ -59,7 +69,7 @@ export async function restoreBackup(
         };
         const isMarked = step === "place" && into(keyspace).needsMarks;
         if (isMarked) await target.mark(into(keyspace), overwrite ? "replace" : "start");
-        await sendTwiceIfRefused(() => readChunks(directory, keyspace), send, overwrite, signal);
+        await sendTwiceIfRefused(() => backup.chunks(keyspace), send, overwrite, signal);
         results.push(result);
         before += keyspace.keys;
       }

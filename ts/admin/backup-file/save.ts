@@ -1,5 +1,6 @@
 /** Creates a backup. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { parseLocation } from "../../base/backup-location.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { BACKUP_OWNER_POLL_MS, HASH_END } from "../../base/limits.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
@@ -7,6 +8,7 @@ import { BatchSizer } from "./batch-sizer.ts";
 import { selectKeyspaces, toBackupError } from "./common.ts";
 import { withCut } from "./cut.ts";
 import { type LostShard, lostShards, saveLost } from "./lost.ts";
+import { type OpenedBackup, withBackup } from "./open.ts";
 import type {
   BackupSource,
   EntryChunk,
@@ -24,14 +26,27 @@ export const BACKUP_ATTEMPTS = 10;
 /** Writes a backup that holds no partial transaction. */
 export async function saveBackup(
   source: BackupSource,
-  directory: string,
+  location: string,
   options: BackupOptions = {},
+): Promise<BackupView> {
+  const { lostFrom, signal } = options;
+  // Before the cluster is asked, so that a wrong location is the first thing reported.
+  parseLocation(location);
+  if (lostFrom === undefined) return save(source, location, undefined, options);
+  return withBackup(lostFrom, { signal }, (earlier) => save(source, location, earlier, options));
+}
+
+async function save(
+  source: BackupSource,
+  location: string,
+  earlier: OpenedBackup | undefined,
+  options: BackupOptions,
 ): Promise<BackupView> {
   const { signal } = options;
   const cluster = await source.describe();
   const keyspaces = selectKeyspaces(cluster.keyspaces, options.keyspaces, "the cluster");
-  const lost = await lostShards(keyspaces, options);
-  const writer = await BackupWriter.create(directory);
+  const lost = await lostShards(keyspaces, earlier, options);
+  const writer = await BackupWriter.create(location, signal);
   try {
     await withCut(source, { cluster, keyspaces, lost, signal }, async (pinned) => {
       await writer.reset();
@@ -39,8 +54,9 @@ export async function saveBackup(
     });
     return await writer.finish(cluster);
   } catch (error) {
-    await writer.discard();
     throw toBackupError(signal, error);
+  } finally {
+    await writer.close();
   }
 }
 
@@ -80,7 +96,7 @@ async function saveKeyspaces(
 
 /**
  * Writes one range, and returns the start of the next. A shard that overlaps others is clipped to
- * `end`. An interrupted scan is restarted.
+ * `end`. An interrupted scan is restarted, or the whole file if it could not be rolled back.
  */
 async function saveRange(
   source: BackupSource,
@@ -90,7 +106,8 @@ async function saveRange(
   reportProgress: (hash: number) => void,
   signal: AbortSignal | undefined,
 ): Promise<number> {
-  for (let attempt = 1; ; attempt++) {
+  const { restarts } = file;
+  for (let attempt = 1; file.restarts === restarts; attempt++) {
     signal?.throwIfAborted();
     const opened = await source.open(keyspace, from);
     const range = opened.overlaps ? { ...opened, end: Math.min(opened.end, end) } : opened;
@@ -105,10 +122,11 @@ async function saveRange(
       return range.end;
     } catch (error) {
       await source.close(range.reading).catch(() => undefined);
-      if (attempt >= BACKUP_ATTEMPTS || !isRetryable(error)) throw error;
+      if (Math.max(attempt, file.restarts) >= BACKUP_ATTEMPTS || !isRetryable(error)) throw error;
     }
     await sleep(BACKUP_OWNER_POLL_MS);
   }
+  return 0;
 }
 
 /** Reads an open scan to its end. */

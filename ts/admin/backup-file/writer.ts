@@ -1,75 +1,47 @@
 /** Writes backup files. */
-import { createHash, type Hash, randomBytes } from "node:crypto";
-import { fsync } from "node:fs";
-import {
-  type FileHandle,
-  lstat,
-  open,
-  readdir,
-  realpath,
-  rename,
-  rm,
-  rmdir,
-  stat,
-} from "node:fs/promises";
-import { dirname, join, resolve } from "node:path";
-import { promisify } from "node:util";
+import { createHash, type Hash } from "node:crypto";
+import { parseLocation } from "../../base/backup-location.ts";
 import { encodeValue } from "../../base/codec/value.ts";
-import { RaftKVError } from "../../base/errors.ts";
 import { BACKUP_BATCH_BYTES } from "../../base/limits.ts";
 import { VERSION } from "../../base/version.ts";
-import {
-  backupFailed,
-  encodeFrame,
-  FORMAT_VERSION,
-  FRAME,
-  HASH_VERSION,
-  MANIFEST_FILE,
-  serializeManifest,
-} from "./format.ts";
-import { makePrivateFolder, PRIVATE_FILE } from "./permissions.ts";
+import type { Destination, FileSink } from "./destination.ts";
+import { DirectoryDestination } from "./directory-destination.ts";
+import { encodeFrame, FORMAT_VERSION, FRAME, HASH_VERSION, serializeManifest } from "./format.ts";
+import { ObjectDestination } from "./object-destination.ts";
 import {
   type ClusterDescription,
   describeKeyspace,
   type EntryChunk,
   type KeyspaceDescription,
 } from "./ports.ts";
+import { openStorage } from "./storage/open.ts";
 import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
 
-/** Backup bytes per fsync. A WAL on the same disk has to wait for each one. */
-const BACKUP_SYNC_BYTES = 8 * 1024 * 1024;
-
-/**
- * Writes a backup atomically: files go to a sibling `.partial-*` directory, which is renamed once
- * all of them are durable.
- */
+/** Writes a backup atomically: it appears at its location only in `finish`. */
 export class BackupWriter {
-  private readonly directory: string;
-  private readonly partial: string;
+  private readonly destination: Destination;
   private readonly startedAt = new Date().toISOString();
   private readonly keyspaces: BackupKeyspace[] = [];
   private current: KeyspaceWriter | undefined;
 
-  private constructor(directory: string) {
-    this.directory = directory;
-    this.partial = `${directory}.partial-${randomBytes(4).toString("hex")}`;
+  private constructor(destination: Destination) {
+    this.destination = destination;
   }
 
-  /** Begins a backup in a directory that does not exist, or is empty. @throws `INVALID_ARGUMENT` */
-  static async create(directory: string): Promise<BackupWriter> {
-    const writer = new BackupWriter(await resolveSymlink(resolve(directory)));
-    await checkNotMountPoint(writer.directory);
-    await checkEmpty(writer.directory);
-    await wrapIoErrors(`${writer.partial} cannot be created`, () =>
-      makePrivateFolder(writer.partial),
+  /** Begins a backup at a location that does not exist, or is empty. @throws `INVALID_ARGUMENT` */
+  static async create(location: string, signal?: AbortSignal): Promise<BackupWriter> {
+    return new BackupWriter(
+      parseLocation(location).kind === "directory"
+        ? await DirectoryDestination.open(location)
+        : await ObjectDestination.open(await openStorage(location), signal),
     );
-    return writer;
   }
 
   /** Begins the file of a keyspace. */
   async begin(keyspace: KeyspaceDescription): Promise<KeyspaceWriter> {
-    const file = `${this.keyspaces.length + 1}-${keyspace.name}.entries`;
-    this.current = await KeyspaceWriter.create(join(this.partial, file), file, keyspace);
+    const stem = `${this.keyspaces.length + 1}-${keyspace.name}`;
+    const { file, sink } = await this.destination.create(stem);
+    this.current = new KeyspaceWriter(sink, file, keyspace);
     return this.current;
   }
 
@@ -85,14 +57,12 @@ export class BackupWriter {
     await this.current?.close();
     this.current = undefined;
     this.keyspaces.length = 0;
-    await wrapIoErrors(`${this.partial} cannot be emptied`, async () => {
-      for (const file of await readdir(this.partial)) await rm(join(this.partial, file));
-    });
+    await this.destination.clear();
   }
 
-  /** Writes the manifest and renames the directory into place. */
+  /** Writes the manifest, which makes the backup visible. */
   async finish({ clusterName, clusterId }: ClusterDescription): Promise<BackupView> {
-    const { keyspaces, startedAt, directory, partial } = this;
+    const { keyspaces, startedAt } = this;
     const sum = (of: "keys" | "bytes") => keyspaces.reduce((total, each) => total + each[of], 0);
     const view: BackupView = {
       format: "raft-kv backup",
@@ -107,26 +77,14 @@ export class BackupWriter {
       bytes: sum("bytes"),
       keyspaces,
     };
-    await wrapIoErrors(`${directory} cannot be written`, async () => {
-      const handle = await open(join(partial, MANIFEST_FILE), "wx", PRIVATE_FILE);
-      try {
-        await handle.writeFile(serializeManifest(view));
-        await sync(handle);
-      } finally {
-        await handle.close();
-      }
-      await syncDirectory(partial);
-      await rmdir(directory).catch(() => undefined);
-      await rename(partial, directory);
-      await syncDirectory(dirname(directory));
-    });
+    await this.destination.publish(Buffer.from(serializeManifest(view)));
     return view;
   }
 
-  /** Removes the partial backup. */
-  async discard(): Promise<void> {
+  /** Removes the backup unless it is finished, and frees all resources. */
+  async close(): Promise<void> {
     await this.current?.close();
-    await rm(this.partial, { recursive: true, force: true }).catch(() => undefined);
+    await this.destination.close();
   }
 }
 
@@ -141,8 +99,9 @@ interface Savepoint {
 
 /** Writes the file of one keyspace. */
 export class KeyspaceWriter {
-  private readonly handle: FileHandle;
-  private readonly path: string;
+  /** How often a failed range has made the file start over. */
+  restarts = 0;
+  private readonly sink: FileSink;
   private readonly file: string;
   private readonly keyspace: KeyspaceDescription;
   private hash = createHash("sha256");
@@ -154,25 +113,11 @@ export class KeyspaceWriter {
   private keys = 0;
   private ranges: BackupRange[] = [];
 
-  private constructor(
-    handle: FileHandle,
-    path: string,
-    file: string,
-    keyspace: KeyspaceDescription,
-  ) {
-    this.handle = handle;
-    this.path = path;
+  constructor(sink: FileSink, file: string, keyspace: KeyspaceDescription) {
+    this.sink = sink;
     this.file = file;
     this.keyspace = keyspace;
-  }
-
-  static async create(path: string, file: string, keyspace: KeyspaceDescription) {
-    const handle = await wrapIoErrors(`${path} cannot be created`, () =>
-      open(path, "wx", PRIVATE_FILE),
-    );
-    const writer = new KeyspaceWriter(handle, path, file, keyspace);
-    await writer.value(FRAME.head, { formatVersion: FORMAT_VERSION, keyspace: keyspace.name });
-    return writer;
+    this.start();
   }
 
   /** How many keys it holds. */
@@ -180,7 +125,10 @@ export class KeyspaceWriter {
     return this.keys;
   }
 
-  /** Writes a range. On failure the file is rolled back, so the range can be retried. */
+  /**
+   * Writes a range. On failure the file is rolled back, so the range can be retried. An upload
+   * cannot take bytes back, so it may have to start over, which increments `restarts`.
+   */
   async range(
     { shard, start, end, index, at, node, lost }: Omit<BackupRange, "keys">,
     chunks: AsyncIterable<EntryChunk>,
@@ -209,8 +157,7 @@ export class KeyspaceWriter {
   async finish(): Promise<BackupKeyspace> {
     await this.value(FRAME.end, { keys: this.keys });
     await this.write();
-    await wrapIoErrors(`${this.path} cannot be written`, () => sync(this.handle));
-    await this.close();
+    await this.sink.finish();
     return {
       ...describeKeyspace(this.keyspace),
       keys: this.keys,
@@ -222,7 +169,14 @@ export class KeyspaceWriter {
   }
 
   async close(): Promise<void> {
-    await this.handle.close().catch(() => undefined);
+    await this.sink.close();
+  }
+
+  /** Makes the header the file's only content. */
+  private start(): void {
+    this.restore({ length: 0, frames: 0, keys: 0, ranges: 0, hash: createHash("sha256") });
+    const header = { formatVersion: FORMAT_VERSION, keyspace: this.keyspace.name };
+    this.buffer(FRAME.head, [encodeValue(header)]);
   }
 
   private savepoint(): Savepoint {
@@ -230,14 +184,20 @@ export class KeyspaceWriter {
     return { length, frames, keys, ranges: ranges.length, hash: hash.copy() };
   }
 
-  private async rollBack({ length, frames, keys, ranges, hash }: Savepoint): Promise<void> {
+  private async rollBack(savepoint: Savepoint): Promise<void> {
+    this.restore(savepoint);
+    if ((await this.sink.rewind(savepoint.length)) === savepoint.length) return;
+    this.restarts++;
+    this.start();
+  }
+
+  private restore({ length, frames, keys, ranges, hash }: Savepoint): void {
     this.length = this.written = length;
     this.unwritten = [];
     this.frames = frames;
     this.keys = keys;
     this.ranges.length = ranges;
     this.hash = hash;
-    await wrapIoErrors(`${this.path} cannot be written`, () => this.handle.truncate(length));
   }
 
   private value(kind: number, content: object): Promise<void> {
@@ -245,88 +205,19 @@ export class KeyspaceWriter {
   }
 
   private async frame(kind: number, ...content: Uint8Array[]): Promise<void> {
+    this.buffer(kind, content);
+    if (this.length - this.written >= BACKUP_BATCH_BYTES) await this.write();
+  }
+
+  private buffer(kind: number, content: readonly Uint8Array[]): void {
     const frame = encodeFrame(this.frames++, kind, content);
     this.hash.update(frame);
     this.length += frame.length;
     this.unwritten.push(frame);
-    if (this.length - this.written >= BACKUP_BATCH_BYTES) await this.write();
   }
 
   private async write(): Promise<void> {
-    const bytes = Buffer.concat(this.unwritten.splice(0));
-    await wrapIoErrors(`${this.path} cannot be written`, async () => {
-      for (let at = 0; at < bytes.length; ) {
-        const left = bytes.length - at;
-        const { bytesWritten } = await this.handle.write(bytes, at, left, this.written + at);
-        at += bytesWritten;
-      }
-      const unsynced = (this.written % BACKUP_SYNC_BYTES) + bytes.length;
-      if (unsynced >= BACKUP_SYNC_BYTES) await sync(this.handle);
-    });
+    await this.sink.append(Buffer.concat(this.unwritten.splice(0)));
     this.written = this.length;
-  }
-}
-
-async function wrapIoErrors<T>(what: string, work: () => Promise<T>): Promise<T> {
-  try {
-    return await work();
-  } catch (error) {
-    throw backupFailed(what, error);
-  }
-}
-
-/** Resolves a symbolic link, because a directory cannot be renamed over one. */
-async function resolveSymlink(path: string): Promise<string> {
-  const found = await lstat(path).catch(() => undefined);
-  if (found?.isSymbolicLink() !== true) return path;
-  try {
-    return await realpath(path);
-  } catch (cause) {
-    const message = `${path} is a dangling symbolic link; create its target, or choose another directory`;
-    throw new RaftKVError("INVALID_ARGUMENT", message, { cause, outcome: "not applied" });
-  }
-}
-
-/** The final rename cannot replace a mount point. */
-async function checkNotMountPoint(directory: string): Promise<void> {
-  const deviceOf = async (path: string) => (await stat(path).catch(() => undefined))?.dev;
-  const [own, parent] = await Promise.all([directory, dirname(directory)].map(deviceOf));
-  if (own === undefined || parent === undefined || own === parent) return;
-  const message = `a volume is mounted at ${directory}; choose a subdirectory`;
-  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
-}
-
-async function checkEmpty(directory: string): Promise<void> {
-  let present: string[];
-  try {
-    present = await readdir(directory);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === "ENOENT") return;
-    throw backupFailed(`a backup cannot be written to ${directory}`, error);
-  }
-  if (present.length === 0) return;
-  const message = `${directory} is not empty; a backup needs a directory of its own`;
-  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
-}
-
-/** Under Yarn's Plug'n'Play handles have no `sync`, and under `--permission` there is no `fsync`. */
-async function sync(handle: FileHandle): Promise<void> {
-  try {
-    await handle.sync();
-  } catch (error) {
-    // Never retry after an OS error: a second fsync can succeed although data was lost.
-    if ((error as NodeJS.ErrnoException).code !== undefined) throw error;
-    await promisify(fsync)(handle.fd);
-  }
-}
-
-/** Makes directory entries durable. Windows cannot open directories. */
-async function syncDirectory(directory: string): Promise<void> {
-  if (process.platform === "win32") return;
-  const handle = await open(directory, "r");
-  try {
-    await sync(handle);
-  } finally {
-    await handle.close();
   }
 }

@@ -1,5 +1,5 @@
 /** `raft-kv backup DIR`, `raft-kv restore DIR`, `raft-kv abandon-restore` */
-import { readManifest, verifyBackup } from "../../../admin/backup-file/reader.ts";
+import { verifyBackup, withBackup } from "../../../admin/backup-file/open.ts";
 import { restoreBackup } from "../../../admin/backup-file/restore.ts";
 import { saveBackup } from "../../../admin/backup-file/save.ts";
 import type {
@@ -102,7 +102,7 @@ export const restore: CliCommand = {
     const directory = given[0] as string;
     const overwrite = options.overwrite === true;
     const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
-    const manifest = await readManifest(directory);
+    const manifest = await withBackup(directory, {}, async ({ view }) => view);
     const { keys, finishedAt, clusterName } = manifest;
     if (!json) showLost(screen, manifest);
     const how = overwrite ? "overwriting keys that differ" : "without overwriting existing keys";

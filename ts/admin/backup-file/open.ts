@@ -1,0 +1,131 @@
+/** Opens and verifies an existing backup, wherever it is stored. */
+import { RaftKVError } from "../../base/errors.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
+import { toBackupError } from "./common.ts";
+import { backupDamaged, MANIFEST_FILE } from "./format.ts";
+import type { EntryChunk } from "./ports.ts";
+import { readChunks, readManifest } from "./reader.ts";
+import { openStorage } from "./storage/open.ts";
+import type { BackupStorage } from "./storage/storage.ts";
+import type { BackupKeyspace, BackupOptions, BackupView } from "./types.ts";
+
+/** Approximate number of bytes between `onProgress` calls. */
+const PROGRESS_BYTES = 1024 * 1024;
+
+/** Progress and cancellation of a verification. */
+export type CheckOptions = Pick<BackupOptions, "onProgress" | "signal">;
+
+/** Options of `openBackup`. */
+export interface OpenOptions {
+  /** The latest moment, in milliseconds since the epoch, whose state may be opened. */
+  readonly time?: number | undefined;
+  /** Cancels the opening and all later reads. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Entries of a backup. */
+export interface SavedChunk extends EntryChunk {
+  /** Bounds on their hashes, if known. A keyspace's ranges come in ascending order. */
+  readonly range?: HashRange;
+}
+
+/** A backup that can be read any number of times, until it is closed. */
+export interface OpenedBackup {
+  /** Its directory or URL. */
+  readonly location: string;
+  readonly view: BackupView;
+  /** Reads every byte. @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`, `ABORTED` */
+  verify(options?: CheckOptions): Promise<void>;
+  /** Yields a keyspace's entries, and verifies them on the way. */
+  chunks(keyspace: BackupKeyspace): AsyncIterable<SavedChunk>;
+  close(): Promise<void>;
+}
+
+/**
+ * Opens the backup in a directory or at `s3://bucket/prefix`, and reads its manifest.
+ *
+ * @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`, `INVALID_ARGUMENT`, `ABORTED`
+ * @throws `NOT_FOUND` if the backup is newer than `time`.
+ */
+export async function openBackup(
+  location: string,
+  { time, signal }: OpenOptions = {},
+): Promise<OpenedBackup> {
+  const storage = await openStorage(location);
+  try {
+    const view = await readManifest(storage, signal);
+    if (view === undefined)
+      throw backupDamaged(storage.locate(MANIFEST_FILE), "is missing: there is no backup here");
+    if (time !== undefined && Date.parse(view.finishedAt) > time) {
+      const message = `the backup in ${storage.location} is from ${view.finishedAt}, after the requested time. Use an earlier backup`;
+      throw new RaftKVError("NOT_FOUND", message, { outcome: "not applied" });
+    }
+    return opened(storage, view, (keyspace, ending) =>
+      readChunks(storage, keyspace, ending ?? signal),
+    );
+  } catch (error) {
+    await storage.close();
+    throw toBackupError(signal, error);
+  }
+}
+
+/** Opens a backup for the duration of `use`. */
+export async function withBackup<T>(
+  location: string,
+  options: OpenOptions,
+  use: (backup: OpenedBackup) => Promise<T>,
+): Promise<T> {
+  const backup = await openBackup(location, options);
+  try {
+    return await use(backup);
+  } finally {
+    await backup.close();
+  }
+}
+
+/** Verifies all files of a backup. @throws `BACKUP_DAMAGED`, `BACKUP_FAILED` */
+export function verifyBackup(
+  location: string,
+  options: CheckOptions & OpenOptions = {},
+): Promise<BackupView> {
+  return withBackup(location, options, async (backup) => {
+    await backup.verify(options);
+    return backup.view;
+  });
+}
+
+/** Yields a keyspace's verified entries. `signal` replaces the one given to `openBackup`. */
+type ReadKeyspace = (keyspace: BackupKeyspace, signal?: AbortSignal) => AsyncIterable<SavedChunk>;
+
+function opened(storage: BackupStorage, view: BackupView, read: ReadKeyspace): OpenedBackup {
+  return {
+    location: storage.location,
+    view,
+    verify: (options = {}) =>
+      readAll(view, read, options).catch((error: unknown) => {
+        throw toBackupError(options.signal, error);
+      }),
+    chunks: (keyspace) => read(keyspace),
+    close: () => storage.close(),
+  };
+}
+
+async function readAll(
+  view: BackupView,
+  read: ReadKeyspace,
+  { onProgress, signal }: CheckOptions,
+): Promise<void> {
+  let bytes = 0;
+  let reportedBytes = 0;
+  let keys = 0;
+  for (const keyspace of view.keyspaces) {
+    for await (const chunk of read(keyspace, signal)) {
+      signal?.throwIfAborted();
+      bytes += chunk.entries.length;
+      keys += chunk.count;
+      if (bytes - reportedBytes < PROGRESS_BYTES) continue;
+      reportedBytes = bytes;
+      onProgress?.({ step: "check", keyspace: keyspace.name, keys, done: bytes / view.bytes });
+    }
+  }
+}

@@ -1,0 +1,22 @@
+/** The errors that all storages share. */
+import { RaftKVError } from "../../../base/errors.ts";
+import { backupDamaged } from "../format.ts";
+
+const missing = new WeakSet<object>();
+
+/** The error for reading an object that does not exist. */
+export function missingObject(path: string): RaftKVError {
+  const error = backupDamaged(path, "is missing");
+  missing.add(error);
+  return error;
+}
+
+/** Whether `read` failed because the object does not exist. */
+export function isMissingObject(error: unknown): boolean {
+  return missing.has(error as object);
+}
+
+/** The error for an operation whose signal was aborted. */
+export function aborted(): RaftKVError {
+  return new RaftKVError("ABORTED", "the backup operation was aborted by its signal");
+}
