@@ -19,6 +19,7 @@ import type {
   ShardRead,
 } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
+import type { QuietTime } from "../../shard/protocol/unique-terms.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyPages } from "./key-pages.ts";
 
@@ -26,6 +27,8 @@ import type { KeyPages } from "./key-pages.ts";
 export const INDEX_POLL_MS = 2;
 /** The shortest interval between two `indexProgress` events. */
 const PROGRESS_INTERVAL_MS = 250;
+/** How much faster than the caller's clock that of a leader may run. */
+const CLOCK_RATE_MARGIN = 1.25;
 
 /** A page's entries, and the boundary after them if more may follow. */
 export interface MergedPage {
@@ -50,6 +53,9 @@ interface Collected {
   /** The errors of the entries that are too large to be sent, by ordered key. */
   readonly oversized: Map<string, RaftKVError>;
   bytes: number;
+  /** Whether the page's terms may have moved from one shard to another between their replies. */
+  mayHaveMoved: boolean;
+  readonly since: number;
 }
 
 /** What a listing needs from the local directory. */
@@ -76,10 +82,33 @@ export class Listing {
 
   /** Reads the first `plan.limit` entries, in key order or in that of a declared index. */
   async page(keyspace: KeyspaceEntry, plan: ListPlan, index?: StoredIndex): Promise<MergedPage> {
+    const deadline = new Deadline(totalTimeoutMs(plan.call));
+    // Each repetition needs a further move, a new leader or a new range during the one before.
+    for (;;) {
+      const collected: Collected = {
+        entries: [],
+        streams: [],
+        oversized: new Map(),
+        bytes: 0,
+        mayHaveMoved: false,
+        since: performance.now(),
+      };
+      const page = await this.merge(keyspace, plan, index, collected);
+      if (!plan.index?.isExact || page.entries.length > 0 || !collected.mayHaveMoved) return page;
+      if (deadline.isOver()) throw keepsMoving(keyspace.name, plan.index.name);
+      await pause(INDEX_POLL_MS, plan.call.signal);
+    }
+  }
+
+  private async merge(
+    keyspace: KeyspaceEntry,
+    plan: ListPlan,
+    index: StoredIndex | undefined,
+    collected: Collected,
+  ): Promise<MergedPage> {
     const { reverse, limit } = plan;
     const isBefore = (key: string, boundary: string) => key < boundary !== reverse;
     const compare = (a: string, b: string) => (a === b ? 0 : isBefore(a, b) ? -1 : 1);
-    const collected: Collected = { entries: [], streams: [], oversized: new Map(), bytes: 0 };
     const { entries } = collected;
     const resume = reverse ? plan.upper : plan.lower;
     let wanted = rangesOf(keyspace).map(({ start, end }) => ({
@@ -146,7 +175,7 @@ export class Listing {
         tooLarge = error;
         return this.ask(keyspace, start, { ...read, query: undefined, limit: 1 }, call);
       });
-      const reply = decodeValue(bytes) as ListReply | IndexedReply;
+      const reply = decodeValue(bytes) as (ListReply & QuietTime) | IndexedReply;
       if (reply.type === "indexed") {
         await this.checkExists(keyspace, index, reply, call);
         building ??= { since: performance.now(), deadline: new Deadline(totalTimeoutMs(call)) };
@@ -163,6 +192,9 @@ export class Listing {
         }
         collected.oversized.set(first, tooLarge);
       }
+      if (reply.quietMs !== undefined && reply.end - start < HASH_END)
+        collected.mayHaveMoved ||=
+          reply.quietMs <= CLOCK_RATE_MARGIN * (performance.now() - collected.since);
       collected.bytes += bytes.length;
       collected.entries.push(...reply.entries);
       if (reply.resume !== null)
@@ -302,6 +334,11 @@ function entryOf(
   const result = unpackAnswer(answer);
   if (result instanceof Refusal) throw queryError(result, { keyspace: name });
   return { key, value: resultValue(result) };
+}
+
+function keepsMoving(keyspace: string, index: string): RaftKVError {
+  const message = `transactions kept moving the terms between shards while get searched the index ${index} of keyspace ${keyspace}. Retry, or read the index in a snapshot`;
+  return new RaftKVError("SHARD_BUSY", message, { keyspace, index, outcome: "not applied" });
 }
 
 /** The error for an index that is not complete in time. */

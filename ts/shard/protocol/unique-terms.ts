@@ -55,6 +55,12 @@ export interface ProbeReply {
   readonly findings: readonly Finding[];
 }
 
+/** Part of an empty page of an index, by which `get` detects a term that has moved meanwhile. */
+export interface QuietTime {
+  /** For how long no atomic write has taken the terms at the page's lower bound from the shard. */
+  readonly quietMs?: number;
+}
+
 export function uniqueTerm(index: number, terms: string): UniqueTerm {
   return `${index}:${terms}`;
 }

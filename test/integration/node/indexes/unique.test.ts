@@ -3,6 +3,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { TransactionRouter } from "../../../../ts/calls/transactions/router.ts";
 import { defineModel, openStore, type RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
+import { Listing } from "../../../../ts/node/keyspaces/listing.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { UniqueTerms } from "../../../../ts/shard/leader/unique/unique-terms.ts";
 import { FINDING } from "../../../../ts/shard/protocol/unique-terms.ts";
@@ -196,6 +197,29 @@ describe("on three members", () => {
     });
     const holders = await Promise.all(range(0, 4).map((at) => holderOf(`ring-${at}@`)));
     expect(holders).toEqual(["ring-7", "ring-1", "ring-0", "ring-2"]);
+  });
+
+  it("finds a term that a transaction moves between the answers of two shards", async () => {
+    const keys = range(0, 8).map((at) => `mover-${at}`);
+    await users.at("mover-7").set("moving@");
+    const { ask } = Listing.prototype;
+    for (const [at, key] of [...keys, ...keys, ...keys, ...keys].entries()) {
+      const move = kv.atomic().command("users", keys.at((at % 8) - 1)!, { set: undefined });
+      let settle = (_: unknown) => {};
+      const moved = new Promise((resolve) => (settle = resolve));
+      let asked = 0;
+      // One shard answers before the move, and the others after it.
+      using _ = vi.spyOn(Listing.prototype, "ask").mockImplementation(async function (
+        this: Listing,
+        ...args
+      ) {
+        if (asked++ !== Math.floor(at / 8)) return moved.then(() => ask.apply(this, args));
+        const reply = await ask.apply(this, args);
+        settle(move.command("users", key, { set: "moving@" }).commit({ timeout: 60_000 }));
+        return reply;
+      });
+      expect(await holderOf("moving@")).toMatch(/^mover-/);
+    }
   });
 
   it("refuses a transaction whose term a later one of its batch would replace", async () => {

@@ -36,16 +36,21 @@ import type {
   AnswerRead,
   FeedRead,
   FeedReply,
+  IndexedReply,
   KeysReply,
+  ListRead,
+  ListReply,
   PresentRead,
   ShardRead,
   StatusReply,
   ValueRead,
   ValueReply,
 } from "../../protocol/requests.ts";
+import { type QuietTime, uniqueTerm } from "../../protocol/unique-terms.ts";
 import type { KeyLookup } from "../../read-cache/key-lookup.ts";
 import { statusImageOf } from "../shard-status.ts";
 import type { RangeCopy } from "../transfer/range-copy.ts";
+import type { UniqueTerms } from "../unique/unique-terms.ts";
 import { checkListRead, isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
 import { expiredAt, expiryFields, type PresentEngine, readRecords } from "./present.ts";
 import { checkSelection, readCount } from "./selection.ts";
@@ -86,6 +91,7 @@ export interface ReadShard extends HostedShard, ListedShard {
   readonly heap: Pick<CacheEvictor, "calls">;
   readonly subscriptions: Subscriptions;
   readonly transactions: { readonly locks: LockedKeys };
+  readonly unique: Pick<UniqueTerms, "marks">;
   /** Whether the engine has closed the group. Lookups then miss, even before the runtime knows. */
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
@@ -175,7 +181,10 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
           shard,
           (key) => isListed(key, read),
           waits,
-          (now) => readList(shard, engine, read, now, waits),
+          (now) =>
+            andThen(readList(shard, engine, read, now, waits), (it) =>
+              withQuietTime(shard, read, it),
+            ),
         )
       );
     case "count":
@@ -221,6 +230,17 @@ function afterWrites<T>(
   if (keys.length === 0) return proceed();
   if (waits) return expiryPending();
   return areSettled(shard, keys, now).then<T | Refusal>((it) => (it ? proceed() : expiryPending()));
+}
+
+/** Adds to an empty page of an index for how long no transaction has moved its terms away. */
+function withQuietTime(
+  { unique }: ReadShard,
+  { index, lower }: ListRead,
+  reply: ListReply | IndexedReply | Refusal,
+): (ListReply & QuietTime) | IndexedReply | Refusal {
+  if (index === undefined || reply instanceof Refusal || reply.type !== "list") return reply;
+  if (reply.entries.length > 0) return reply;
+  return { ...reply, quietMs: unique.marks.recentLosses.quietMs(uniqueTerm(index, lower)) };
 }
 
 /** Waits for renewals to be committed or refused. Returns `false` if their outcome is unknown. */

@@ -627,6 +627,8 @@ export class ShardTransactions {
     this.propose(pending, TRANSACTION_STEP.resolve, write, isCommitted, (verdict, index) => {
       const isOwner = verdict.verdict !== "notOwner";
       const intent = isOwner ? this.intents.take(attempt, position) : undefined;
+      const { unique } = this.context;
+      if (intent !== undefined && intent.epoch !== unique.epoch) unique.marks.recentLosses.addAll();
       if (intent !== undefined && verdict.verdict === "applied" && isCommitted)
         this.installed(intent.hold, intent.staged, verdict.since, index);
       // Otherwise an abandoned entry may have installed it.

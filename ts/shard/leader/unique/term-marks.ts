@@ -1,6 +1,7 @@
 /** The terms that writes in flight on a shard's leader are about to gain or lose. */
 import { type Key, type KeyIdentity, keyIdentity } from "../../../base/codec/key.ts";
 import type { Gain, UniqueTerm } from "../../protocol/unique-terms.ts";
+import { RecentLosses } from "./recent-losses.ts";
 
 /** The terms that each key of an atomic write gives up. It lists keys that give up none too. */
 export type Losses = ReadonlyMap<KeyIdentity, readonly UniqueTerm[]>;
@@ -50,6 +51,8 @@ export class Marks {
 
 /** A term has at most one mark on a shard, so a probe's work does not grow with its rivals. */
 export class TermMarks {
+  /** Losses are added with their marks and again at the release, since they apply in between. */
+  readonly recentLosses: RecentLosses = new RecentLosses();
   private readonly byTerm = new Map<UniqueTerm, Marks>();
   private readonly byWriter = new Map<string, Marks>();
 
@@ -62,6 +65,7 @@ export class TermMarks {
   add(writer: string, gains: readonly Gain[], losses: Losses): Marks {
     const marks = new Marks(writer, losses, this.forget);
     this.byWriter.set(writer, marks);
+    this.addLosses(marks);
     for (const { term, key } of gains) {
       if (this.byTerm.has(term)) continue;
       this.byTerm.set(term, marks);
@@ -81,9 +85,15 @@ export class TermMarks {
 
   clear(): void {
     for (const marks of [...this.byWriter.values(), ...this.byTerm.values()]) marks.release();
+    this.recentLosses.addAll();
+  }
+
+  private addLosses({ losses }: Marks): void {
+    for (const terms of losses.values()) this.recentLosses.add(terms);
   }
 
   private readonly forget = (marks: Marks): void => {
+    this.addLosses(marks);
     for (const term of marks.keys.keys()) this.byTerm.delete(term);
     if (this.byWriter.get(marks.writer) === marks) this.byWriter.delete(marks.writer);
   };
