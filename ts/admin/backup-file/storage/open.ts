@@ -1,8 +1,9 @@
 /** Opens the storage at a location. */
 
 import { parseLocation } from "../../../base/backup-location.ts";
-import { RaftKVError } from "../../../base/errors.ts";
 import { DirectoryStorage } from "./directory.ts";
+import { S3Storage } from "./s3.ts";
+import { connectS3 } from "./s3-client.ts";
 import type { BackupStorage } from "./storage.ts";
 
 /**
@@ -10,9 +11,10 @@ import type { BackupStorage } from "./storage.ts";
  * operation.
  *
  * @throws `INVALID_ARGUMENT` for any other URL.
+ * @throws `NOT_FOUND` if the AWS SDK is needed and not installed.
  */
 export async function openStorage(location: string): Promise<BackupStorage> {
   const parsed = parseLocation(location);
   if (parsed.kind === "directory") return new DirectoryStorage(parsed.path);
-  throw new RaftKVError("INVALID_ARGUMENT", "backups in object storage are not supported");
+  return new S3Storage(parsed, await connectS3());
 }
