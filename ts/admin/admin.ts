@@ -382,13 +382,16 @@ export class AdminFunctions {
    * repeated. The keyspaces' jobs, schedules, alarms and hooks wait until it has finished.
    *
    * @param directory - The backup's directory.
-   * @param options - Keyspace selection, overwriting, progress and cancellation.
-   * @returns Key counts for each keyspace.
+   * @param options - What to restore and how, progress and cancellation. With `exact`, keys that the
+   *   backup lacks are deleted.
+   * @returns Key counts for each keyspace. With `dryRun`, they say what would happen.
    * @throws `BACKUP_DAMAGED` or `BACKUP_FAILED`, as `backupStatus` does.
    * @throws `RESTORE_CONFLICT` if a key has a different value and `overwrite` is not set. This is
    *   checked before writing.
    * @throws `MODULE_NOT_BOUND` if no node has a keyspace's code.
-   * @throws `INVALID_ARGUMENT` while nodes run different versions.
+   * @throws `UNIQUE_VIOLATION` if a unique index refuses a saved key. This is checked before writing.
+   * @throws `INVALID_ARGUMENT` if `exact`, `prefix` or `as` does not suit a built-in part.
+   * @throws `UPGRADE_REQUIRED` for those options and `dryRun` while a node runs 0.4.0.
    * @throws `NO_SUCH_KEYSPACE` if a keyspace is removed during the restore.
    * @throws `NO_LEADER` if a shard stays without a leader.
    * @throws `ABORTED` if the signal is aborted.

@@ -1,5 +1,6 @@
 /** Pages of keys with previews of their values, for the dashboard's key browser. */
 import { type Key, writeKey } from "../base/codec/key.ts";
+import { hasPrefix, type KeyPrefix } from "../base/codec/key-prefix.ts";
 import type { PreviewOptions } from "../base/codec/preview.ts";
 import { Writer } from "../base/codec/writer.ts";
 import { RaftKVError } from "../base/errors.ts";
@@ -10,7 +11,7 @@ import { describeProgress } from "./indexes/types.ts";
 import { invalidInput, parseJson } from "./input.ts";
 import { fromJson, toJson } from "./json.ts";
 import { withKeyspace } from "./lookup.ts";
-import type { AdminPorts, KeyPrefix } from "./ports.ts";
+import type { AdminPorts } from "./ports.ts";
 import type { Json } from "./types.ts";
 
 /** Keys on a page. Keys with the same hash stay together, so a page can have a few more. */
@@ -165,7 +166,7 @@ function hashOf(ports: AdminPorts, { name, number }: KeyspaceEntry, key: Key): n
 }
 
 /** Plain text is a string. JSON selects other key types, as in the CLI. */
-function parsePrefix(text: string): KeyPrefix | undefined {
+export function parsePrefix(text: string): KeyPrefix | undefined {
   if (text === "") return undefined;
   if (!/^(?:["[]|\{\s*"\$)/.test(text)) return text;
   const forms =
@@ -178,21 +179,6 @@ function parsePrefix(text: string): KeyPrefix | undefined {
   // Rejects the elements that no key can have.
   encodeKey(prefix);
   return prefix;
-}
-
-/** Selects the same keys as the `prefix` of an ordered listing. */
-function hasPrefix(key: Key, prefix: KeyPrefix): boolean {
-  if (typeof prefix === "string") return typeof key === "string" && key.startsWith(prefix);
-  if (prefix instanceof Uint8Array) {
-    return key instanceof Uint8Array && isSameKey(key.subarray(0, prefix.length), prefix);
-  }
-  if (!Array.isArray(key) || key.length <= prefix.length) return false;
-  return prefix.every((part, at) => isSameKey(key[at], part));
-}
-
-function isSameKey(a: Key, b: Key): boolean {
-  if (typeof a !== "object" || typeof b !== "object") return a === b;
-  return Buffer.compare(encodeKey(a), encodeKey(b)) === 0;
 }
 
 function encodeKey(key: unknown): Uint8Array {

@@ -1,6 +1,7 @@
 /** The admin layer's dependencies. */
 
 import type { Key } from "../base/codec/key.ts";
+import type { KeyPrefix } from "../base/codec/key-prefix.ts";
 import type { PreviewOptions } from "../base/codec/preview.ts";
 import type { RaftKVError } from "../base/errors.ts";
 import type { IndexDefinition } from "../base/indexes/definition.ts";
@@ -25,9 +26,6 @@ import type { IndexPorts } from "./indexes/ports.ts";
 import type { QueueMonitor } from "./queues/monitor.ts";
 import type { NodeReports } from "./reports.ts";
 import type { ShardInformation } from "./types.ts";
-
-/** The types of key that have prefixes. */
-export type KeyPrefix = string | Uint8Array | readonly Key[];
 
 /** Up to a limit of a keyspace's keys, and their total number. */
 export interface KeySample {
@@ -112,6 +110,12 @@ export interface AdminPorts {
   addIndexes(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void>;
   /** Enforces a restored keyspace's new unique indexes, and waits until they are ready. */
   completeIndexes(keyspace: string): Promise<void>;
+  /** Writes backup entries in one transaction. @throws `UNIQUE_VIOLATION` */
+  commitEntries(
+    keyspace: { readonly name: string; readonly number: number },
+    entries: readonly { readonly key: Key; readonly bytes: Uint8Array }[],
+    signal: AbortSignal | undefined,
+  ): Promise<void>;
   /** Whether this release has a built-in module, in that version or a later one. */
   canHost(builtIn: BuiltInId): boolean;
   /** Runs a command on every key of a keyspace. */

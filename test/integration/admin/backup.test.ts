@@ -233,7 +233,9 @@ describe("one node", () => {
     expect(error.message).toContain('"key-42"');
     expect(await node.kv.query("kv", "key-42", "get")).toBe(2);
     const { keyspaces } = await node.fleet.admin.restore(directory, { overwrite: true });
-    expect(keyspaces).toEqual([{ name: "kv", keys: 100, placed: 2, equal: 98, overwritten: 1 }]);
+    expect(keyspaces).toEqual([
+      { name: "kv", keys: 100, placed: 2, equal: 98, overwritten: 1, deleted: 0 },
+    ]);
     expect(await node.kv.query("kv", "key-42", "get")).toBe(1);
     expect(await node.kv.query("kv", "key-43", "get")).toBe(1);
   });

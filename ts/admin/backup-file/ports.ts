@@ -3,6 +3,7 @@
  * are wire format.
  */
 import { type GroupOverrides, pickOverrides } from "../../base/group-overrides.ts";
+import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import type { ConflictRule } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
@@ -150,6 +151,8 @@ export interface PlacedEntries {
   readonly differing: number;
   /** With `keepExisting`: keys with a different value, which are then not in `differing`. */
   readonly kept?: number;
+  /** With `exact`: keys that expired entries deleted. */
+  readonly deleted?: number;
   /** The first such key, formatted for messages. */
   readonly example: string;
 }
@@ -162,6 +165,16 @@ export interface TargetKeyspace extends Registration {
   readonly needsMarks?: boolean;
   /** The CLI of 0.4.0 calls `hold` and `release` only if this is set. */
   readonly canHold: true;
+  /** The built-in part that it belongs to. A node of 0.4.0 does not say. */
+  readonly kind?: string | undefined;
+  /** The unique indexes that writes are checked against. */
+  readonly uniqueIndexes?: readonly IndexDefinition[];
+}
+
+/** A keyspace to restore into. */
+export interface WantedKeyspace extends KeyspaceDescription {
+  /** It gets another keyspace's entries. If no node has a module for it, it is created as a store. */
+  readonly isCopy?: true;
 }
 
 /** `"replace"` is `"start"` that also deletes the keys which the restored ones would contradict. */
@@ -169,16 +182,26 @@ export type RestoreStep = "start" | "replace" | "finish";
 
 /** A cluster to restore into. */
 export interface RestoreTarget {
+  /** Reads its current keys. */
+  readonly source: BackupSource;
+  /**
+   * Fails where `begin` would, and returns the keyspaces that exist. Changes nothing.
+   *
+   * @throws `UPGRADE_REQUIRED` if a member runs 0.4.0, which knows neither `exact` nor `isCopy`.
+   */
+  inspect(keyspaces: readonly WantedKeyspace[]): Promise<readonly TargetKeyspace[]>;
   /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
-  begin(keyspaces: readonly KeyspaceDescription[]): Promise<readonly TargetKeyspace[]>;
+  begin(keyspaces: readonly WantedKeyspace[]): Promise<readonly TargetKeyspace[]>;
   /** Sets a `RestoreHold` on the keyspaces until `release`. */
   hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;
   /** Ends the holds of this kind, also those of an earlier, interrupted run. */
   release(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;
   /** Announces a step of the restore to a keyspace that has `needsMarks`. */
   mark(keyspace: Registration, step: RestoreStep): Promise<void>;
-  /** A dry run of `place` without `overwrite`. */
-  check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries>;
+  /** A dry run of `place`. Only after `inspect` may the rule be another than the default. */
+  check(keyspace: Registration, entries: Uint8Array, rule?: ConflictRule): Promise<PlacedEntries>;
+  /** Overwrites keys in one transaction, whose limits apply. They may trade unique terms. */
+  swap(keyspace: Registration, entries: Uint8Array): Promise<void>;
   /**
    * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
    * value is skipped instead of being a conflict. A legacy shard under 0.4.0 ignores that.

@@ -1,150 +1,131 @@
 /** Restores a backup. */
-import { isUniqueViolation, RaftKVError } from "../../base/errors.ts";
-import { ABANDON_ADVICE, selectKeyspaces, toBackupError } from "./common.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ABANDON_ADVICE, toBackupError } from "./common.ts";
+import { KeyspaceRestore } from "./keyspace-restore.ts";
+import { KeyspaceSides } from "./keyspace-sides.ts";
 import { type OpenedBackup, withBackup } from "./open.ts";
-import {
-  describeKeyspace,
-  type EntryChunk,
-  type RestoreTarget,
-  type TargetKeyspace,
-} from "./ports.ts";
-import { sendChunks } from "./send-chunks.ts";
-import type { BackupKeyspace, RestoredKeyspace, RestoreOptions, RestoreView } from "./types.ts";
+import type { RestoreTarget, TargetKeyspace, WantedKeyspace } from "./ports.ts";
+import { checkPart, selectSaved, wantedFor } from "./restore-scope.ts";
+import type { BackupProgress, RestoreOptions, RestoreView } from "./types.ts";
 
 const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks wait until you run the restore again, or ${ABANDON_ADVICE}`;
 
-/**
- * Restores in three passes: verifies the files, looks for conflicts, and writes the entries.
- * Equal values count as restored, so an interrupted restore can be repeated. The keyspaces are held
- * from the first write to the last. A failure leaves them held, because their data is incomplete.
- */
+/** Validated options. `time` is in Unix milliseconds. */
+export interface RestoreSettings extends RestoreOptions {
+  readonly time?: number | undefined;
+}
+
+/** Opens a backup, and restores it. */
 export function restoreBackup(
   location: string,
   target: RestoreTarget,
-  options: RestoreOptions = {},
+  options: RestoreSettings = {},
 ): Promise<RestoreView> {
-  const { signal } = options;
-  return withBackup(location, { signal }, (backup) => restore(backup, location, target, options));
-}
-
-async function restore(
-  backup: OpenedBackup,
-  directory: string,
-  target: RestoreTarget,
-  { keyspaces, overwrite = false, onProgress, signal }: RestoreOptions,
-): Promise<RestoreView> {
-  let isBegun = false;
-  try {
-    await backup.verify({ onProgress, signal });
-    const wanted = selectKeyspaces(backup.view.keyspaces, keyspaces, "the backup");
-    const described = wanted.map(describeKeyspace);
-    const registered = await target.begin(described.map((it) => ({ ...it, indexes: undefined })));
-    const into = ({ name }: BackupKeyspace) =>
-      registered.find((it) => it.name === name) as TargetKeyspace;
-    const run = async (step: "check" | "place", list: readonly BackupKeyspace[]) => {
-      const total = list.reduce((sum, { keys }) => sum + keys, 0);
-      const results: RestoredKeyspace[] = [];
-      let before = 0;
-      for (const keyspace of list) {
-        const { name } = keyspace;
-        const report = (keys: number) =>
-          onProgress?.({
-            step,
-            keyspace: name,
-            keys: before + keys,
-            done: (before + keys) / total,
-          });
-        const result = { name, keys: keyspace.keys, placed: 0, equal: 0, overwritten: 0 };
-        let done = 0;
-        const send = async ({ count, entries }: EntryChunk) => {
-          const reply = await (step === "check"
-            ? target.check(into(keyspace), entries)
-            : target.place(into(keyspace), entries, { overwrite, freesTerms: overwrite }));
-          if (reply.differing > 0 && !overwrite) throw conflict(name, reply.example, isBegun);
-          result.placed += reply.placed;
-          result.equal += reply.equal;
-          result.overwritten += reply.differing;
-          done += count;
-          report(done);
-        };
-        const isMarked = step === "place" && into(keyspace).needsMarks;
-        if (isMarked) await target.mark(into(keyspace), overwrite ? "replace" : "start");
-        await sendTwiceIfRefused(() => backup.chunks(keyspace), send, overwrite, signal);
-        results.push(result);
-        before += keyspace.keys;
-      }
-      return { directory, keys: total, keyspaces: results };
-    };
-    const mayConflict = wanted.filter((keyspace) => !overwrite && into(keyspace).needsCheck);
-    await run("check", mayConflict);
-    signal?.throwIfAborted();
-    isBegun = true;
-    // Only now, so that a restore that conflicts adds no index to an existing keyspace.
-    if (described.some(({ indexes }) => indexes !== undefined)) await target.begin(described);
-    await target.hold(registered, "restore");
-    const view = await run("place", wanted);
-    for (const keyspace of registered)
-      if (keyspace.needsMarks) await target.mark(keyspace, "finish");
-    await target.release(registered, "restore");
-    return view;
-  } catch (thrown) {
-    const error = toBackupError(signal, thrown);
-    if (!isBegun) throw error;
-    // Even if this chunk was not applied, others may have been.
-    const { code, keyspace, index, action } = error;
-    const message = `${error.message.replace(/\.$/, "")}. ${STILL_HELD}`;
-    throw new RaftKVError(code, message, {
-      cause: error,
-      keyspace,
-      index,
-      action,
-      outcome: "unknown",
-    });
-  }
+  const { time, signal } = options;
+  return withBackup(location, { time, signal }, (backup) =>
+    restoreOpened(backup, location, target, options),
+  );
 }
 
 /**
- * Keys may have traded unique terms since the backup. An overwriting pass frees all terms that the
- * backup's keys give up, so a chunk that it refuses can be refused again only by another key's term.
+ * Verifies the files, looks for conflicts in all keyspaces, and only then writes. Equal values count
+ * as restored, so an interrupted restore can be repeated. The keyspaces are held from the first
+ * write to the last. A failure leaves them held, because their data is incomplete.
  */
-async function sendTwiceIfRefused(
-  read: () => AsyncIterable<EntryChunk>,
-  send: (chunk: EntryChunk) => Promise<void>,
-  overwrite: boolean,
-  signal: AbortSignal | undefined,
-): Promise<void> {
-  /** Sends all selected chunks despite violations, and returns those by the chunk's position. */
-  const pass = async (isSelected: (position: number) => boolean) => {
-    const refused = new Map<number, RaftKVError>();
-    // Chunks are sent in the order in which they are read.
-    let position = 0;
-    const sendSelected = async (chunk: EntryChunk) => {
-      const at = position++;
-      if (!isSelected(at)) return;
-      await send(chunk).catch((error: unknown) => {
-        if (!overwrite || !isUniqueViolation(error)) throw error;
-        refused.set(at, error as RaftKVError);
-      });
-    };
-    await sendChunks(read(), sendSelected, { signal });
-    return refused;
-  };
-  const first = await pass(() => true);
-  if (first.size === 0) return;
-  const [error] = (await pass((position) => first.has(position))).values();
-  if (error === undefined) return;
-  const { code, keyspace, index, action } = error;
-  const message = `${error.message.replace(/\.$/, "")}. The refused keys may be missing until the restore is repeated`;
-  throw new RaftKVError(code, message, { cause: error, keyspace, index, action });
+export async function restoreOpened(
+  backup: OpenedBackup,
+  directory: string,
+  target: RestoreTarget,
+  given: RestoreOptions,
+): Promise<RestoreView> {
+  const options = { ...given, overwrite: given.exact === true || given.overwrite === true };
+  const { dryRun = false, onProgress, signal } = options;
+  let isBegun = false;
+  try {
+    const saved = selectSaved(backup.view, options);
+    await backup.verify({ onProgress, signal });
+    const { wanted, registered } = await prepare(
+      target,
+      saved.map((it) => wantedFor(it, options)),
+      options,
+    );
+    const restores = saved.map((keyspace) => {
+      const sides = new KeyspaceSides(backup, keyspace, target.source, options);
+      const into = registered.find(({ name }) => name === sides.name);
+      return new KeyspaceRestore(sides, target, into);
+    });
+    const run = (step: Step, list: readonly KeyspaceRestore[]) => runStep(step, list, options);
+    await run(
+      "check",
+      restores.filter(({ needsCheck }) => needsCheck),
+    );
+    await run("unique", restores);
+    signal?.throwIfAborted();
+    if (dryRun) await run("delete", restores);
+    else {
+      isBegun = true;
+      // Only now, so that a restore that conflicts adds no index to an existing keyspace.
+      if (wanted.some(({ indexes }) => indexes !== undefined)) await target.begin(wanted);
+      await target.hold(registered, "restore");
+      for (const restore of restores) await restore.mark("start");
+      await run("delete", restores);
+      await run("place", restores);
+      for (const restore of restores) await restore.mark("finish");
+      await target.release(registered, "restore");
+    }
+    const keyspaces = restores.map(({ counts }) => counts);
+    const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
+    return { directory, time: backup.view.finishedAt, keys, keyspaces };
+  } catch (thrown) {
+    const error = toBackupError(signal, thrown);
+    throw isBegun ? stillHeld(error) : error;
+  }
 }
 
-function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {
-  const state = hasWritten ? "Keys that were already restored stay" : "Nothing was restored";
-  const message =
-    `the key ${example} of keyspace ${keyspace} has a different value than in the backup. ` +
-    `${state}; restore into an empty keyspace, or overwrite such keys`;
-  return new RaftKVError("RESTORE_CONFLICT", message, {
-    keyspace,
-    outcome: hasWritten ? "unknown" : "not applied",
-  });
+/** Registers the missing keyspaces, unless it is a dry run. No index is added yet. */
+async function prepare(
+  target: RestoreTarget,
+  all: readonly WantedKeyspace[],
+  options: RestoreOptions,
+): Promise<{ wanted: readonly WantedKeyspace[]; registered: readonly TargetKeyspace[] }> {
+  const { exact, prefix, as, dryRun } = options;
+  const withoutIndexes = (it: WantedKeyspace) => ({ ...it, indexes: undefined });
+  // Nodes of 0.4.0 can restore only without these options.
+  const isPlain = !exact && !dryRun && prefix === undefined && as === undefined;
+  const existing = isPlain ? [] : await target.inspect(all);
+  // Backups from before 0.3.0 do not name their parts.
+  for (const { name, kind } of existing) checkPart(name, kind, options);
+  // An index would also bind the keys outside the prefix.
+  const isShared = ({ name }: WantedKeyspace) =>
+    prefix !== undefined && existing.some((it) => it.name === name && it.needsCheck);
+  const wanted = all.map((it) => (isShared(it) ? withoutIndexes(it) : it));
+  return { wanted, registered: dryRun ? existing : await target.begin(all.map(withoutIndexes)) };
+}
+
+type Step = Exclude<BackupProgress["step"], "save">;
+
+/** Runs a step on each keyspace, and reports the progress across all of them. */
+async function runStep(
+  step: Step,
+  restores: readonly KeyspaceRestore[],
+  { onProgress }: RestoreOptions,
+): Promise<void> {
+  const total = restores.reduce((sum, { savedKeys }) => sum + savedKeys, 0);
+  let before = 0;
+  for (const restore of restores) {
+    const { savedKeys, counts } = restore;
+    await restore[step]((keys, part) => {
+      const done = total === 0 ? part : (before + part * savedKeys) / total;
+      onProgress?.({ step, keyspace: counts.name, keys: before + keys, done });
+    });
+    before += savedKeys;
+  }
+}
+
+function stillHeld(error: RaftKVError): RaftKVError {
+  const { code, keyspace, index, action } = error;
+  const message = `${error.message.replace(/\.$/, "")}. ${STILL_HELD}`;
+  // Even if this chunk was not applied, others may have been.
+  const details = { cause: error, keyspace, index, action, outcome: "unknown" } as const;
+  return new RaftKVError(code, message, details);
 }

@@ -1,5 +1,6 @@
 /** Public options and results of backup and restore. */
 
+import type { KeyPrefix } from "../../base/codec/key-prefix.ts";
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 
@@ -73,8 +74,14 @@ export interface BackupView {
 
 /** The progress of a backup, verification or restore. */
 export interface BackupProgress {
-  /** Reading the cluster; checking the files, and then for conflicts; writing into the cluster. */
-  readonly step: "save" | "check" | "place";
+  /**
+   * - `save`: reading the cluster.
+   * - `check`: checking the files, and then comparing them with the cluster.
+   * - `unique`: looking for conflicts on unique indexes.
+   * - `delete`: finding the keys that the backup lacks, and deleting them unless it is a dry run.
+   * - `place`: writing into the cluster.
+   */
+  readonly step: "save" | "check" | "unique" | "delete" | "place";
   readonly keyspace: string;
   /** Keys processed in this step, across all keyspaces. */
   readonly keys: number;
@@ -87,8 +94,9 @@ export type OnProgress = (progress: BackupProgress) => void;
 
 /** The result of restoring one keyspace. */
 export interface RestoredKeyspace {
+  /** Its name in the cluster. */
   readonly name: string;
-  /** Keys of the backup. */
+  /** Keys of the backup, within `prefix` if that is set. */
   readonly keys: number;
   /** Keys that did not exist, or were overwritten. */
   readonly placed: number;
@@ -96,11 +104,15 @@ export interface RestoredKeyspace {
   readonly equal: number;
   /** The `placed` keys that had a different value. */
   readonly overwritten: number;
+  /** Keys that an exact restore deleted. */
+  readonly deleted: number;
 }
 
 /** The result of `admin.restore`. */
 export interface RestoreView {
   readonly directory: string;
+  /** When the restored backup or restore point was taken, in ISO 8601. */
+  readonly time: string;
   readonly keys: number;
   readonly keyspaces: readonly RestoredKeyspace[];
 }
@@ -124,6 +136,19 @@ export interface RestoreOptions {
   readonly keyspaces?: readonly string[] | undefined;
   /** Overwrite existing keys whose value differs. Default false. */
   readonly overwrite?: boolean | undefined;
+  /** Return to exactly the saved state: overwrite keys, and delete those that the backup lacks. */
+  readonly exact?: boolean | undefined;
+  /** Restore only the keys with this prefix, as in `list`. No other key is written or deleted. */
+  readonly prefix?: KeyPrefix | undefined;
+  /** Restore one keyspace under this name. The copy has no alarms. */
+  readonly as?: string | undefined;
+  /** Check and count what the restore would do, and change nothing. */
+  readonly dryRun?: boolean | undefined;
+  /**
+   * Use the last restore point at or before this time: a `Date`, Unix milliseconds, or text with a
+   * time zone, such as `"2026-11-25 14:30 +01:00"`. By default, the latest point is used.
+   */
+  readonly time?: Date | number | string | undefined;
   readonly onProgress?: OnProgress | undefined;
   /** Cancels the restore, which can be run again. */
   readonly signal?: AbortSignal | undefined;

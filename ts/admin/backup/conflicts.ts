@@ -7,7 +7,7 @@ import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { type Spool, timeoutForPayload } from "../../calls/rpc/spool.ts";
 import type { Host } from "../../replica/host/host.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import type { PlacedReply } from "../../shard/protocol/requests.ts";
+import type { ConflictRule, PlacedReply } from "../../shard/protocol/requests.ts";
 import { MALFORMED_ENTRY, NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 
 const CALL = "restore.check";
@@ -26,19 +26,29 @@ export class ConflictChecks {
   constructor(context: ConflictChecksContext, node: number) {
     this.context = context;
     this.node = node;
-    context.calls.handle(CALL, ({ group, entries, upload }) => {
+    context.calls.handle(CALL, ({ group, entries, upload, overwrite, exact }) => {
       const bytes = typeof upload === "string" ? context.spool.take(upload) : entries;
-      return this.checkLocally(Number(group), bytes as Uint8Array);
+      const rule = { overwrite: overwrite === true, exact: exact === true };
+      return this.checkLocally(Number(group), bytes as Uint8Array, rule);
     });
   }
 
   /** The reply that placing the entries would get. It covers no hashes if the leader has changed. */
-  async check(leader: number, group: number, entries: Uint8Array): Promise<PlacedReply> {
-    if (leader === this.node) return this.checkLocally(group, entries);
+  async check(
+    leader: number,
+    group: number,
+    entries: Uint8Array,
+    rule: ConflictRule,
+  ): Promise<PlacedReply> {
+    if (leader === this.node) return this.checkLocally(group, entries, rule);
     const { calls, spool } = this.context;
     const timeoutMs = timeoutForPayload(BACKUP_CALL_MS, entries.length);
     const call = (fields: object) =>
-      calls.call(leader, { type: CALL, group, ...fields }, timeoutMs) as Promise<PlacedReply>;
+      calls.call(
+        leader,
+        { type: CALL, group, ...rule, ...fields },
+        timeoutMs,
+      ) as Promise<PlacedReply>;
     try {
       if (entries.length <= PLACED_ENTRY_BYTES_MAX) return await call({ entries });
       return await spool.withUpload(leader, entries, (upload) => call({ upload }));
@@ -48,7 +58,11 @@ export class ConflictChecks {
     }
   }
 
-  private async checkLocally(group: number, entries: Uint8Array): Promise<PlacedReply> {
+  private async checkLocally(
+    group: number,
+    entries: Uint8Array,
+    rule: ConflictRule,
+  ): Promise<PlacedReply> {
     const { host } = this.context;
     const replica = host.replica(group);
     if (replica?.leading !== true) return NOTHING_PLACED;
@@ -57,7 +71,7 @@ export class ConflictChecks {
     const { machine } = replica;
     if (host.replica(group) !== replica || !replica.whole || !(machine instanceof NativeShard))
       return NOTHING_PLACED;
-    const reply = machine.previewPlace(entries);
+    const reply = machine.previewPlace(entries, rule);
     if (reply === undefined) throw new RaftKVError("BACKUP_DAMAGED", MALFORMED_ENTRY);
     return reply;
   }

@@ -1,12 +1,27 @@
 /** Validates backup and restore options. */
 
+import { isUint8Array } from "node:util/types";
+import { copyKey } from "../../base/codec/key.ts";
+import type { KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { checkNames } from "../../base/validation.ts";
+import { checkKeyspaceName } from "../../config/options/checks.ts";
+import type { RestoreSettings } from "../backup-file/restore.ts";
 import type { BackupOptions, RestoreOptions } from "../backup-file/types.ts";
 import { invalidInput } from "../input.ts";
+import { readRestoreTime } from "./restore-time.ts";
 
 const STATUS_NAMES = ["onProgress", "signal"];
 const BACKUP_NAMES = ["keyspaces", "lost", "lostFrom", ...STATUS_NAMES];
-const RESTORE_NAMES = ["overwrite", "keyspaces", ...STATUS_NAMES];
+const RESTORE_NAMES = [
+  "overwrite",
+  "exact",
+  "dryRun",
+  "keyspaces",
+  "prefix",
+  "as",
+  "time",
+  ...STATUS_NAMES,
+];
 
 /** @throws `INVALID_ARGUMENT`, `INVALID_OPTION` */
 export function checkBackupOptions(options: unknown): BackupOptions {
@@ -43,13 +58,31 @@ function checkCommonOptions(of: string, options: unknown, names: readonly string
 }
 
 /** @throws `INVALID_ARGUMENT`, `INVALID_OPTION` */
-export function checkRestoreOptions(options: unknown): RestoreOptions {
+export function checkRestoreOptions(options: unknown): RestoreSettings {
   const common = checkCommonOptions("restore", options, RESTORE_NAMES);
-  const { overwrite } = options as RestoreOptions;
-  if (overwrite !== undefined && typeof overwrite !== "boolean") {
-    throw invalidInput("overwrite must be true or false");
-  }
-  return { ...common, overwrite };
+  const { overwrite, exact, dryRun, prefix, as, time } = options as RestoreOptions;
+  const flags = { overwrite, exact, dryRun };
+  for (const [name, flag] of Object.entries(flags))
+    if (flag !== undefined && typeof flag !== "boolean")
+      throw invalidInput(`${name} must be true or false`);
+  if (exact && overwrite === false)
+    throw invalidInput("an exact restore overwrites keys: omit overwrite");
+  if (as !== undefined) checkKeyspaceName(as);
+  return {
+    ...common,
+    ...flags,
+    as,
+    prefix: prefix === undefined ? undefined : checkPrefix(prefix),
+    time: time === undefined ? undefined : readRestoreTime(time),
+  };
+}
+
+/** An empty prefix is more likely a missing variable than a wish to restore every tenant. */
+function checkPrefix(prefix: unknown): KeyPrefix {
+  if (typeof prefix !== "string" && !Array.isArray(prefix) && !isUint8Array(prefix))
+    throw invalidInput("prefix must be an array, a string or a Uint8Array");
+  if (prefix.length === 0) throw invalidInput("the prefix is empty: omit it to restore all keys");
+  return copyKey(prefix) as KeyPrefix;
 }
 
 function checkList(option: string, names: unknown = []): void {

@@ -1,7 +1,7 @@
 /** The cluster side of a restore. */
 
-import { keyIdentity, Reader, Writer, writeKey } from "../../base/codec/index.ts";
-import { isUniqueViolation, RaftKVError } from "../../base/errors.ts";
+import { type Key, keyIdentity, Reader, Writer, writeKey } from "../../base/codec/index.ts";
+import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause, within } from "../../base/flow/deadline.ts";
 import { checkIndexes } from "../../base/indexes/definition.ts";
 import {
@@ -16,6 +16,7 @@ import { emptyReport } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
+import { nodesBlocking } from "../../cluster/placement/feature-level.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import {
@@ -26,21 +27,29 @@ import {
 } from "../../shard/protocol/requests.ts";
 import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 import type {
-  KeyspaceDescription,
   PlacedEntries,
   Registration,
   RestoreStep,
   RestoreTarget,
   TargetKeyspace,
+  WantedKeyspace,
 } from "../backup-file/ports.ts";
+import { needsUpgrade } from "../backup-file/restore-scope.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
+import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
 const KEY_COUNT_TIMEOUT_MS = 1_000;
 
+/** The feature level from which leaders delete keys for a restore, and preview that. */
+const EXACT_RESTORE_LEVEL = 4;
+
+const HOSTED_STORE = { builtIn: { kind: "store", version: 1 }, isHosted: true } as const;
+
 /** A backup entry with its hash in this cluster. */
 interface HashedEntry {
+  readonly key: Key;
   readonly hash: number;
   readonly bytes: Uint8Array;
 }
@@ -53,6 +62,7 @@ interface Batch {
 
 /** Sends entries to the shards that own them, and resends those whose range has moved. */
 export class ClusterTarget implements RestoreTarget {
+  readonly source: ClusterSource;
   private readonly ports: AdminPorts;
   private readonly signal: AbortSignal | undefined;
 
@@ -60,13 +70,23 @@ export class ClusterTarget implements RestoreTarget {
   constructor(ports: AdminPorts, signal?: AbortSignal) {
     this.ports = ports;
     this.signal = signal;
+    this.source = new ClusterSource(ports, signal);
   }
 
-  async begin(keyspaces: readonly KeyspaceDescription[]): Promise<TargetKeyspace[]> {
+  async inspect(wanted: readonly WantedKeyspace[]): Promise<TargetKeyspace[]> {
     const { ports } = this;
-    // A no-op command brings the local directory replica up to date.
-    await ports.directoryCommand(emptyReport(Date.now()));
-    for (const keyspace of keyspaces) this.checkModule(keyspace);
+    const keyspaces = await this.withModules(wanted);
+    const older = nodesBlocking(ports.fleet().nodes.values(), EXACT_RESTORE_LEVEL);
+    if (older.length > 0) throw needsUpgrade(older.map(({ name }) => name));
+    const existing = keyspaces.filter(
+      ({ name }) => ports.directory().keyspaces.get(name)?.shards.length,
+    );
+    return Promise.all(existing.map(({ name }) => this.describe(name)));
+  }
+
+  async begin(wanted: readonly WantedKeyspace[]): Promise<TargetKeyspace[]> {
+    const { ports } = this;
+    const keyspaces = await this.withModules(wanted);
     for (const keyspace of keyspaces) {
       const known = ports.directory().keyspaces.get(keyspace.name);
       if (known === undefined || known.shards.length === 0) await ports.register(keyspace);
@@ -78,13 +98,32 @@ export class ClusterTarget implements RestoreTarget {
     return Promise.all(keyspaces.map(({ name }) => this.describe(name)));
   }
 
+  /** Chooses and checks the module of each keyspace. */
+  private async withModules(wanted: readonly WantedKeyspace[]): Promise<WantedKeyspace[]> {
+    const { ports } = this;
+    // A no-op command brings the local directory replica up to date.
+    await ports.directoryCommand(emptyReport(Date.now()));
+    return wanted.map((keyspace) => {
+      const { name, builtIn, isCopy } = keyspace;
+      const isServed = ports.directory().keyspaces.has(name) || ports.isBound(name);
+      const chosen = isCopy && !builtIn && !isServed ? { ...keyspace, ...HOSTED_STORE } : keyspace;
+      this.checkModule(chosen);
+      return chosen;
+    });
+  }
+
   /** Checks that the cluster has, or can host, the module that wrote a keyspace's values. */
-  private checkModule({ name, builtIn }: KeyspaceDescription): void {
+  private checkModule({ name, builtIn, isCopy }: WantedKeyspace): void {
     const { ports } = this;
     const known = ports.directory().keyspaces.get(name);
     const kind = known?.settings.builtIn?.kind;
     if (builtIn && kind !== undefined && kind !== builtIn.kind) {
       const message = `keyspace ${name} holds the part ${kind}, but the backup holds ${builtIn.kind}: remove the keyspace, or restore only the others`;
+      throw new RaftKVError("INVALID_MODULE", message, { keyspace: name });
+    }
+    // A store can hold any values, but a part and an application's module would misread each other's.
+    if (isCopy && (builtIn ? known?.settings.isCustom : (kind ?? "store") !== "store")) {
+      const message = `keyspace ${name} has another module than the saved keyspace: choose another name for the copy`;
       throw new RaftKVError("INVALID_MODULE", message, { keyspace: name });
     }
     if (known !== undefined || ports.isBound(name)) return;
@@ -95,7 +134,7 @@ export class ClusterTarget implements RestoreTarget {
   }
 
   private async describe(name: string): Promise<TargetKeyspace> {
-    const { number, shards } = findKeyspace(this.ports, name);
+    const { number, shards, settings } = findKeyspace(this.ports, name);
     const empty = shards.map(async ({ group, start, end }) => {
       const reply = await this.ports.shardRead(group, shardRead.status()).catch(() => undefined);
       return (
@@ -105,30 +144,43 @@ export class ClusterTarget implements RestoreTarget {
     const answers = await within(Promise.all(empty), KEY_COUNT_TIMEOUT_MS, undefined);
     const needsCheck = !Array.isArray(answers) || answers.includes(false);
     const needsMarks = this.ports.restoreMarker(name) !== undefined;
-    return { name, number, needsCheck, canHold: true, ...(needsMarks && { needsMarks }) };
+    const uniqueIndexes = indexesOf({ settings }).indexes.filter(
+      ({ unique, stage }) => unique && stage !== "building",
+    );
+    const module = { ...(needsMarks && { needsMarks }), kind: settings.builtIn?.kind };
+    return { name, number, needsCheck, canHold: true, ...module, uniqueIndexes };
   }
 
-  check(keyspace: Registration, entries: Uint8Array): Promise<PlacedEntries> {
-    return this.route(keyspace, entries, false, async (group, bytes) => {
+  check(
+    keyspace: Registration,
+    entries: Uint8Array,
+    rule: ConflictRule = { overwrite: false },
+  ): Promise<PlacedEntries> {
+    return this.route(keyspace, entries, rule.overwrite, async (group, bytes) => {
       const leader = await this.ports.leader(group);
-      return leader === 0 ? NOTHING_PLACED : this.ports.conflicts.check(leader, group, bytes);
+      return leader === 0 ? NOTHING_PLACED : this.ports.conflicts.check(leader, group, bytes, rule);
     });
   }
 
   place(
     keyspace: Registration,
     entries: Uint8Array,
-    { overwrite, keepExisting, freesTerms }: ConflictRule,
+    { overwrite, keepExisting, exact }: ConflictRule,
   ): Promise<PlacedEntries> {
-    const { indexes } = this.ports.directory().keyspaces.get(keyspace.name)?.settings ?? {};
     const rule = {
       overwrite,
       ...(keepExisting && { keepExisting }),
-      ...(freesTerms && indexes !== undefined && { freesTerms }),
+      ...(exact && overwrite && { exact }),
     };
     return this.route(keyspace, entries, overwrite, (group, bytes) =>
       this.write(group, bytes, rule),
     );
+  }
+
+  async swap(keyspace: Registration, entries: Uint8Array): Promise<void> {
+    const { name, number } = findRegistered(this.ports, keyspace, "restore");
+    const keyed = this.hashEntries(keyspace, entries, undefined);
+    await this.ports.commitEntries({ name, number }, keyed, this.signal);
   }
 
   async hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
@@ -198,11 +250,10 @@ export class ClusterTarget implements RestoreTarget {
   ): Promise<PlacedEntries> {
     const { ports } = this;
     const deadline = new Deadline(timeoutForPayload(BACKUP_OWNER_WAIT_MS, entries.length));
-    const total = { placed: 0, equal: 0, differing: 0, kept: 0, example: "" };
+    const total = { placed: 0, equal: 0, differing: 0, kept: 0, deleted: 0, example: "" };
     // A marker in the backup says nothing about this restore.
     const skipped = isMark ? undefined : ports.restoreMarker(keyspace.name);
     let left = this.hashEntries(keyspace, entries, skipped);
-    let violation: unknown;
     for (;;) {
       let failure: unknown;
       const shards = routedShards(findRegistered(ports, keyspace, "restore"));
@@ -215,17 +266,12 @@ export class ClusterTarget implements RestoreTarget {
           add(total, reply);
           left.push(...entries.filter(({ hash }) => hash < reply.start || hash >= reply.end));
         } catch (error) {
-          // The other entries may free the terms that these need.
-          if (isUniqueViolation(error)) violation = error;
-          else {
-            failure = isRetryable(error) ? failure : error;
-            left.push(...entries);
-          }
+          failure = isRetryable(error) ? failure : error;
+          left.push(...entries);
         }
       });
       await Promise.all(work);
       if (failure !== undefined) throw failure;
-      if (left.length === 0 && violation !== undefined) throw violation;
       if (left.length === 0 || (total.differing > 0 && !overwrite)) return total;
       ports.checkFollows();
       if (deadline.isOver())
@@ -281,7 +327,7 @@ export class ClusterTarget implements RestoreTarget {
         writeBackupEntry(writer, { ...image, hash, fingerprint });
         bytes = writer.copy();
       }
-      found.push({ hash, bytes });
+      found.push({ key: image.key as Key, hash, bytes });
     }
     return found;
   }
@@ -341,7 +387,7 @@ function splitBySize(entries: readonly HashedEntry[]): HashedEntry[][] {
 }
 
 function add(
-  total: { placed: number; equal: number; differing: number; kept: number; example: string },
+  total: { -readonly [Field in keyof PlacedEntries]-?: PlacedEntries[Field] },
   reply: PlacedReply,
 ): void {
   total.placed += reply.placed;
@@ -350,6 +396,7 @@ function add(
   if (differing + kept > 0 && total.differing === 0) total.example = describeKey(reply.example);
   total.differing += differing;
   total.kept += kept;
+  total.deleted += reply.deleted ?? 0;
 }
 
 /** `NO_SUCH_SHARD` is retryable here: the keys of a merged shard have a new owner. */

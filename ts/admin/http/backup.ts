@@ -57,9 +57,11 @@ export function backupRoutes(
       await source().close(text(body, "reading"));
       return {};
     }),
-    post("/v1/restore/begin", async (body) => ({
-      keyspaces: await target().begin(keyspaces(body)),
-    })),
+    ...(["inspect", "begin"] as const).map((step) =>
+      post(`/v1/restore/${step}`, async (body) => ({
+        keyspaces: await target()[step](keyspaces(body)),
+      })),
+    ),
     ...(["hold", "release"] as const).map((step) =>
       post(`/v1/restore/${step}`, async (body) => {
         await target()[step](registrations(body), body.by === "import" ? "import" : "restore");
@@ -80,14 +82,19 @@ export function backupRoutes(
       });
       return {};
     }),
-    postEntries("/v1/restore/check", (body) => target().check(registration(body), entries(body))),
-    postEntries("/v1/restore/place", (body) =>
-      target().place(registration(body), entries(body), {
-        overwrite: body.overwrite === true,
-        keepExisting: body.keepExisting === true,
-        freesTerms: body.freesTerms === true,
-      }),
+    ...(["check", "place"] as const).map((step) =>
+      postEntries(`/v1/restore/${step}`, (body) =>
+        target()[step](registration(body), entries(body), {
+          overwrite: body.overwrite === true,
+          keepExisting: body.keepExisting === true,
+          exact: body.exact === true,
+        }),
+      ),
     ),
+    postEntries("/v1/restore/swap", async (body) => {
+      await target().swap(registration(body), entries(body));
+      return {};
+    }),
   ];
 }
 

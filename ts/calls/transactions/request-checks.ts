@@ -17,20 +17,20 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
   if (!isList(it.duplicates ?? [], isPlace)) return false;
   switch (it.type) {
     case "reserve":
-      return it.turn !== undefined && areKeys(it.keys);
+      return it.turn !== undefined && areKeys(it.keys, isMember);
     case "renew":
     case "release":
       return isBelow(it.request, NUMBER_END);
     case "dryRun":
-      return isBelow(it.request ?? 0, NUMBER_END) && areKeys(it.keys);
+      return isBelow(it.request ?? 0, NUMBER_END) && areKeys(it.keys, isMember);
     case "prepare":
-      return isBelow(it.request, NUMBER_END) && isHome(it.home) && areKeys(it.keys);
+      return isBelow(it.request, NUMBER_END) && isHome(it.home) && areKeys(it.keys, isMember);
     case "decide":
       return (
         isBelow(it.request, NUMBER_END) &&
         isBelow(it.acknowledged, it.request + 1) &&
         isHome(it.home) &&
-        areKeys(it.keys) &&
+        areKeys(it.keys, isMember) &&
         isList(it.participants, isParticipant) &&
         areGains(it.gains ?? []) &&
         areTermChanges(it.termChanges ?? [])
@@ -105,17 +105,20 @@ function isMemberPlan(value: unknown): boolean {
   return Array.isArray(value) && isList(value[1], isRange);
 }
 
-function areKeys(value: unknown): boolean {
-  return isList(value, isPlan) && value.length > 0;
+function areKeys(value: unknown, isMember: boolean): boolean {
+  return isList(value, (plan) => isPlan(plan, isMember)) && value.length > 0;
 }
 
-function isPlan(value: unknown): boolean {
+function isPlan(value: unknown, isMember: boolean): boolean {
   if (!Array.isArray(value)) return false;
   const [key, operations, draft] = value as unknown[];
   if (!Array.isArray(operations) || (draft !== undefined && !isUint8Array(draft))) return false;
   // An argument is both decoded and copied into hook events, which must see the same bytes.
-  for (const operation of operations)
+  for (const operation of operations) {
     if (!Array.isArray(operation) || !isUint8Array(operation[1])) return false;
+    // A restore bypasses the module.
+    if (operation.length > 2 && !isMember) return false;
+  }
   return isKey(key);
 }
 

@@ -13,6 +13,7 @@ import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import { type CallSettings, OWN_CALL } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
+import { commitEntries } from "../../calls/transactions/restore.ts";
 import { FOR_HOSTS, groupRoute } from "../../calls/write/requests.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../../cluster/directory/commands.ts";
 import {
@@ -38,6 +39,7 @@ import type {
 import { EVERY_KEY } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
+import { INDEXES_LEVEL } from "../keyspaces/declared-indexes.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
@@ -253,6 +255,13 @@ export class NodeAdminPorts implements AdminPorts {
 
   async completeIndexes(keyspace: string): Promise<void> {
     await (await this.service()).indexes.completeRestored(keyspace);
+  }
+
+  async commitEntries(...[keyspace, entries, signal]: Parameters<AdminPorts["commitEntries"]>) {
+    const { features, coordinator } = this.core;
+    await features.require(INDEXES_LEVEL);
+    await features.enableTransactions();
+    await commitEntries(coordinator, keyspace, entries, signal);
   }
 
   canHost(builtIn: BuiltInId): boolean {

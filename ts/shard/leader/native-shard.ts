@@ -45,7 +45,12 @@ import type { EntryImage } from "../protocol/entry-codec.ts";
 import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
 import { movedTo, outsideRefusal } from "../protocol/ownership.ts";
 import { keyLocked } from "../protocol/refusals.ts";
-import type { PlacedReply, ShardReply, StatisticsReply } from "../protocol/requests.ts";
+import type {
+  ConflictRule,
+  PlacedReply,
+  ShardReply,
+  StatisticsReply,
+} from "../protocol/requests.ts";
 import { planRestore } from "../protocol/restore.ts";
 import type { HashRange } from "../protocol/status.ts";
 import { KeyLookup } from "../read-cache/key-lookup.ts";
@@ -649,7 +654,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return reading === null ? beingMoved() : new BackupReader(reading, from);
   }
 
-  previewPlace(entries: Uint8Array): PlacedReply | undefined {
+  previewPlace(entries: Uint8Array, rule: ConflictRule): PlacedReply | undefined {
     const { engine, group, range, now, module } = this;
     const writer = new Writer();
     const find = ({ key }: EntryImage) => {
@@ -658,7 +663,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       const found = readCommitted(engine, group, writer.bytes.subarray(0, writer.length));
       return found.ends !== 0 && found.ends <= now ? undefined : found;
     };
-    return planRestore({ entries, overwrite: false }, range, now, find, module)?.reply;
+    return planRestore({ ...rule, entries }, range, now, find, module)?.reply;
   }
 
   /** A consensus group's key and committed value. */

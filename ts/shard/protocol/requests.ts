@@ -43,11 +43,8 @@ export interface ConflictRule {
   readonly overwrite: boolean;
   /** Skips such keys without asking the module, and writes the others. */
   readonly keepExisting?: boolean | undefined;
-  /**
-   * If a unique index refuses some entries, writes the others, and deletes the refused keys that have
-   * terms to give up. The command still fails, and the caller repeats it after all other entries.
-   */
-  readonly freesTerms?: boolean | undefined;
+  /** With `overwrite`: an expired entry deletes its key. A leader of 0.4.0 would ignore this. */
+  readonly exact?: boolean | undefined;
 }
 
 /** A command without a key. */
@@ -129,6 +126,8 @@ export interface PlacedReply extends HashRange {
   readonly differing: number;
   /** With `keepExisting`: conflicting entries that were skipped. They are not in `differing`. */
   readonly kept?: number;
+  /** With `exact`: keys that expired entries deleted. They are in no other count. */
+  readonly deleted?: number;
   /** The first conflicting key. */
   readonly example: unknown;
 }

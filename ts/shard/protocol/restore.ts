@@ -37,10 +37,11 @@ type CurrentEntry = Pick<ShardEntry, "value" | "size"> &
 /**
  * Selects the entries to write and builds the reply. Skips entries that are outside the range or
  * expired at `now`. An expired one is still written if it has an alarm to fire first, as it would
- * after downtime, but it replaces no key. Returns `null` if an entry is malformed.
+ * after downtime, but it replaces no key unless the rule is `exact`. A taken entry without a value
+ * deletes its key. Returns `null` if an entry is malformed.
  */
 export function planRestore(
-  { entries, overwrite, keepExisting }: Omit<PlaceCommand, "type">,
+  { entries, overwrite, keepExisting, exact }: Omit<PlaceCommand, "type">,
   { start, end }: HashRange,
   now: number,
   find: (image: EntryImage) => CurrentEntry | undefined,
@@ -49,18 +50,22 @@ export function planRestore(
   const taken: EntryImage[] = [];
   let equal = 0;
   let differing = 0;
+  let deleted = 0;
   let example: unknown = null;
   const reader = new Reader(entries);
   while (reader.at < entries.length) {
     const image = readEntry(reader);
     if (!isEntry(image)) return null;
     if (image.hash < start || image.hash >= end) continue;
-    if (isExpired(image, now)) {
-      const hasAlarm = image.alarms !== null && image.alarms[0].at < image.ends;
-      if (hasAlarm && find(image)?.value === undefined) taken.push(image);
+    if (isGone(image, now)) {
+      if (exact && find(image)?.value !== undefined) {
+        taken.push({ ...image, value: undefined, size: 0, ends: 0, alarms: null });
+        deleted++;
+      }
       continue;
     }
     const present = find(image);
+    if (isExpired(image, now) && present?.value !== undefined && !exact) continue;
     if (present?.value !== undefined) {
       const winner = isSame(present, image)
         ? "current"
@@ -75,14 +80,19 @@ export function planRestore(
     taken.push(image);
   }
   if (differing > 0 && !overwrite && !keepExisting) taken.length = 0;
-  const placed = taken.length;
+  const counts = { placed: taken.length - deleted, equal, ...(exact && { deleted }) };
   const conflicts = keepExisting ? { differing: 0, kept: differing } : { differing };
-  return { taken, reply: { type: "placed", start, end, placed, equal, ...conflicts, example } };
+  return { taken, reply: { type: "placed", start, end, ...counts, ...conflicts, example } };
 }
 
 /** Whether an entry's TTL has run out. */
 export function isExpired({ ends }: EntryImage, now: number): boolean {
   return ends !== 0 && ends <= now;
+}
+
+/** Whether an entry has expired, and has no alarm that must fire first. */
+export function isGone(image: EntryImage, now: number): boolean {
+  return isExpired(image, now) && !(image.alarms !== null && image.alarms[0].at < image.ends);
 }
 
 function resolveConflict(

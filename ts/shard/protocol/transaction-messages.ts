@@ -15,8 +15,11 @@ export type Home = readonly [keyspace: number, hash: number, stamp: number];
 /** Locates an intent: its keyspace number, the hash of one of its keys, and its log index. */
 export type Participant = readonly [keyspace: number, hash: number, position: number];
 
-/** A command or query with its encoded argument. */
-export type Operation = readonly [isCommand: boolean, argument: Uint8Array];
+/**
+ * A command or query with its encoded argument. With `isRestore`, the argument is a backup entry
+ * that replaces the key. Only members may send that, and it needs feature level 4.
+ */
+export type Operation = readonly [isCommand: boolean, argument: Uint8Array, isRestore?: true];
 
 /**
  * One key of a request. `draft` holds the base version and the uncommitted changes from an earlier

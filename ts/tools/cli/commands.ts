@@ -1,6 +1,6 @@
 /** The CLI command registry. */
 import type { CliCommand } from "./command.ts";
-import { abandonRestore, backup, restore } from "./commands/backup.ts";
+import { abandonRestore, backup } from "./commands/backup.ts";
 import { ca } from "./commands/ca.ts";
 import { dashboard } from "./commands/dashboard.ts";
 import { command, deleteKey, get, keys, query, set } from "./commands/data.ts";
@@ -16,6 +16,7 @@ import { nodes } from "./commands/nodes.ts";
 import { queue } from "./commands/queue.ts";
 import { recover } from "./commands/recover.ts";
 import { merge, split } from "./commands/resharding.ts";
+import { restore } from "./commands/restore.ts";
 import { safeToStop } from "./commands/safe-to-stop.ts";
 import { schedules } from "./commands/schedules.ts";
 import { serve } from "./commands/serve.ts";

@@ -13,6 +13,7 @@ import type {
   RestoreTarget,
   TargetKeyspace,
 } from "../../admin/backup-file/ports.ts";
+import { needsUpgrade } from "../../admin/backup-file/restore-scope.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { chunksOf } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";
@@ -69,6 +70,18 @@ export class RemoteCluster implements BackupSource {
   /** The same cluster as a restore target. */
   get target(): RestoreTarget {
     return {
+      source: this,
+      inspect: async (keyspaces) => {
+        type Inspected = { readonly keyspaces: readonly TargetKeyspace[] };
+        const inspected = await this.call<Inspected>("restore/inspect", { keyspaces }).catch(
+          (error: unknown) => {
+            // A node of 0.4.0 lacks the route.
+            const isOld = error instanceof RaftKVError && error.code === "NOT_FOUND";
+            throw isOld ? needsUpgrade([this.server.address]) : error;
+          },
+        );
+        return inspected.keyspaces;
+      },
       begin: async (keyspaces: readonly KeyspaceDescription[]) => {
         type Begun = { readonly keyspaces?: readonly TargetKeyspace[] };
         const begun = await this.call<Begun>("restore/begin", { keyspaces });
@@ -81,8 +94,11 @@ export class RemoteCluster implements BackupSource {
       mark: async ({ name, number }, step) => {
         await this.call("restore/mark", { keyspace: name, number, step });
       },
-      check: (keyspace, entries) =>
-        this.send("restore/check", keyspace, entries, { overwrite: false }),
+      check: (keyspace, entries, rule = { overwrite: false }) =>
+        this.send("restore/check", keyspace, entries, rule),
+      swap: async (keyspace, entries) => {
+        await this.send("restore/swap", keyspace, entries, { overwrite: true });
+      },
       place: (keyspace, entries, rule) => this.send("restore/place", keyspace, entries, rule),
     };
   }

@@ -468,8 +468,8 @@ it("restores over keys that have traded terms", async () => {
   await store.delete(7);
   await store.set("outsider", { email: "7@" });
   await expect(restore()).rejects.toMatchObject({
-    code: "UNIQUE_VIOLATION",
-    message: expect.stringContaining("may be missing until the restore is repeated"),
+    ...VIOLATION,
+    message: expect.stringContaining('"outsider"'),
   });
   expect(await store.index("email").count({ prefix: ["7@"] })).toBe(1);
   await store.delete("outsider");

@@ -273,7 +273,9 @@ export class Evaluator {
     return draft !== null;
   }
 
-  private run(key: StagedKey, [isCommand, argument]: Operation, given: CommandEnvironment): Result {
+  private run(key: StagedKey, operation: Operation, given: CommandEnvironment): Result {
+    const [isCommand, argument, isRestore] = operation;
+    if (isRestore) return key.restore(argument);
     return isCommand ? key.command(argument, given) : this.query(key, argument);
   }
 

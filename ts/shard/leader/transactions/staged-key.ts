@@ -17,6 +17,7 @@ import {
 } from "../../module/alarms.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
+import { readEntry } from "../../protocol/entry-codec.ts";
 import type { UniqueTerm } from "../../protocol/unique-terms.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
 import { unstorable } from "../write/executor.ts";
@@ -196,16 +197,36 @@ export class StagedKey {
     this.load += runner.load;
     try {
       const [change, content] = this.advance(next, runner);
-      if (this.terms !== null) {
-        this.terms.staged = this.unique.termsOf(next);
-        for (const term of this.terms.staged) this.terms.passed.add(term);
-      }
+      this.stageTerms(next);
       const event = isObserved ? ([encodedArgument, encodeResult(result)] as const) : null;
       this.add([change, content, this.size, encodeExpiryField(this.ends, this.alarms), event]);
       return result;
     } catch (thrown) {
       return unstorable(thrown);
     }
+  }
+
+  /** Replaces the key with a backup entry. Neither the module nor the hook is called. */
+  restore(entry: Uint8Array): undefined {
+    const { value, size, ends, alarms } = readEntry(new Reader(entry));
+    this.cached.invalidate();
+    this.chunked = this.encoded = null;
+    // No value equals this one, so the entry is always written.
+    this.value = undefined;
+    const [change, content] = this.advance(value, {
+      nextSize: size,
+      ends,
+      alarms,
+      isMarkedUnchanged: false,
+    });
+    this.stageTerms(value);
+    this.add([change, content, size, encodeExpiryField(ends, alarms), null]);
+  }
+
+  private stageTerms(value: unknown): void {
+    if (this.terms === null) return;
+    this.terms.staged = this.unique.termsOf(value);
+    for (const term of this.terms.staged) this.terms.passed.add(term);
   }
 
   savepoint(): Savepoint {
@@ -296,7 +317,10 @@ export class StagedKey {
   }
 
   /** Adopts a command's outcome and returns its change. Throws if the value cannot be stored. */
-  private advance(next: unknown, runner: CommandRunner): [Change, Content] {
+  private advance(
+    next: unknown,
+    runner: Pick<CommandRunner, "nextSize" | "ends" | "alarms" | "isMarkedUnchanged">,
+  ): [Change, Content] {
     const { value, chunked } = this;
     const exists = next !== undefined;
     const [size, ends, alarms] = exists

@@ -123,16 +123,12 @@ export class CheckedBatches {
     return null;
   }
 
-  /**
-   * Like `changed`, in a step that takes effect as a whole, so that its keys may trade terms. Returns
-   * whether the key gives up a term.
-   */
-  replaced(key: CachedKey, before: readonly UniqueTerm[], value: unknown): boolean {
+  /** Like `changed`, in a step that takes effect as a whole, so that its keys may trade terms. */
+  replaced(key: CachedKey, before: readonly UniqueTerm[], value: unknown): void {
     const after = this.context.unique.termsOf(value);
     const lost = before.filter((term) => !after.includes(term));
     this.losses.set(keyIdentity(key.key as Key), lost);
     this.changed(key, before, value);
-    return lost.length > 0;
   }
 
   /**

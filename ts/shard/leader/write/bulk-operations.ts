@@ -70,10 +70,10 @@ export class BulkOperations {
 
   /** Takes backup entries from the spool. If they went to another leader, the caller resends them. */
   addSpooled(call: Call, command: Extract<ShardCommand, { type: "placeSpooled" }>): void {
-    const { id, overwrite, keepExisting, freesTerms } = command;
+    const { id, overwrite, keepExisting, exact } = command;
     const entries = this.context.spool.find(id);
     if (entries === undefined) this.context.settled(call, resultOf(NOTHING_PLACED));
-    else this.add(call, { type: "place", entries, overwrite, keepExisting, freesTerms });
+    else this.add(call, { type: "place", entries, overwrite, keepExisting, exact });
   }
 
   /** Runs the next operation if possible, or releases the blocked work. */

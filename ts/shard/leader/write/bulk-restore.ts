@@ -1,6 +1,6 @@
 /** One step of a restore or an import: writes a batch of backup entries. */
 import { LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
-import { Refusal, type Result } from "../../../replica/machine/machine.ts";
+import { Refusal } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { Call } from "../../commands/calls.ts";
 import type { EntryImage } from "../../protocol/entry-codec.ts";
@@ -11,11 +11,6 @@ import {
   planRestore,
 } from "../../protocol/restore.ts";
 import { applyBulk, type BulkOperationsContext, resultOf } from "./bulk-entries.ts";
-import { discardBatch } from "./executor.ts";
-
-type Content = Pick<EntryImage, "value" | "size" | "ends" | "alarms">;
-
-const NO_VALUE: Content = { value: undefined, size: 0, ends: 0, alarms: null };
 
 /** Returns `false` if it must run again after the work that it has just started. */
 export function place(context: BulkOperationsContext, call: Call, command: PlaceCommand): boolean {
@@ -44,34 +39,22 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     return false;
   }
   const images = new Map(plan.taken.map((image) => [keys.ofImage(image), image]));
-  let result: Result = resultOf(plan.reply);
-  const losers = new Set<CachedKey>();
-  const freeTerms = (key: CachedKey, refusal: Refusal) => {
-    result = refusal;
-    if (!losers.has(key)) return discardBatch(key, refusal);
-    key.invalidate();
-    replace(key, NO_VALUE);
-  };
+  const result = resultOf(plan.reply);
   applyBulk(
     context,
     [...images.keys()],
     call,
     () => result,
     (key, perKeyCall) => {
-      const image = images.get(key) as EntryImage;
+      const { value, size, ends, alarms } = images.get(key) as EntryImage;
       const terms = checks.isEnforcing ? checks.termsOf(queues.values.refresh(key).value) : null;
-      if (terms !== null && checks.replaced(key, terms, image.value)) losers.add(key);
+      if (terms !== null) checks.replaced(key, terms, value);
       key.add(perKeyCall);
-      replace(key, image);
+      key.set(value, size);
+      key.isFresh = true;
+      key.endsAfter = ends;
+      key.alarmsAfter = alarms;
     },
-    command.freesTerms === true ? freeTerms : undefined,
   );
   return true;
-}
-
-function replace(key: CachedKey, { value, size, ends, alarms }: Content): void {
-  key.set(value, size);
-  key.isFresh = true;
-  key.endsAfter = ends;
-  key.alarmsAfter = alarms;
 }

@@ -1,29 +1,25 @@
-/** `raft-kv backup DIR`, `raft-kv restore DIR`, `raft-kv abandon-restore` */
-import { verifyBackup, withBackup } from "../../../admin/backup-file/open.ts";
-import { restoreBackup } from "../../../admin/backup-file/restore.ts";
+/** `raft-kv backup DIR`, `raft-kv abandon-restore` */
+import { verifyBackup } from "../../../admin/backup-file/open.ts";
 import { saveBackup } from "../../../admin/backup-file/save.ts";
 import type {
   BackupKeyspace,
   BackupProgress,
   BackupView,
   OnProgress,
-  RestoredKeyspace,
 } from "../../../admin/backup-file/types.ts";
-import { RaftKVError } from "../../../base/errors.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
-import { CallFailed } from "../connection.ts";
 import { bytes, count, pluralize } from "../format.ts";
 import { ProgressBar } from "../progress.ts";
 import { RemoteCluster } from "../remote.ts";
 import type { Column, Screen } from "../screen.ts";
 import { interruptible } from "../signals.ts";
 
-const KEYSPACES = {
+export const KEYSPACES = {
   type: "string",
   help: "A,B: only these keyspaces (default all)",
   isList: true,
 } as const;
-const NO_KEYSPACE = "--keyspaces names no keyspace: omit it to select all";
+export const NO_KEYSPACE = "--keyspaces names no keyspace: omit it to select all";
 
 const SAVED: readonly Column<BackupKeyspace>[] = [
   { title: "KEYSPACE", value: ({ name }) => name },
@@ -31,14 +27,6 @@ const SAVED: readonly Column<BackupKeyspace>[] = [
   { title: "SHARDS", right: true, value: ({ ranges }) => count(ranges.length) },
   { title: "SIZE", right: true, value: (keyspace) => bytes(keyspace.bytes) },
   { title: "FILE", value: ({ file }) => file },
-];
-
-const RESTORED: readonly Column<RestoredKeyspace>[] = [
-  { title: "KEYSPACE", value: ({ name }) => name },
-  { title: "KEYS", right: true, value: ({ keys }) => count(keys) },
-  { title: "WRITTEN", right: true, value: ({ placed }) => count(placed) },
-  { title: "OVERWRITTEN", right: true, value: ({ overwritten }) => count(overwritten) },
-  { title: "UNCHANGED", right: true, value: ({ equal }) => count(equal) },
 ];
 
 export const backup: CliCommand = {
@@ -85,42 +73,6 @@ export const backup: CliCommand = {
   },
 };
 
-export const restore: CliCommand = {
-  name: "restore",
-  parameters: "DIR",
-  summary: "restore a backup into the cluster",
-  details:
-    "The cluster's nodes and shards may differ from the original's. The whole backup is verified " +
-    "before anything is written. An application with the keyspaces' code must be running. Keys " +
-    "that already have the same value count as restored, so an interrupted restore can be " +
-    "repeated. A key with a different value fails the restore unless --overwrite is set.",
-  options: {
-    keyspaces: KEYSPACES,
-    overwrite: { type: "boolean", help: "overwrite keys whose value differs" },
-  },
-  async run({ server, screen, json, positionals: given, options, confirm }) {
-    const directory = given[0] as string;
-    const overwrite = options.overwrite === true;
-    const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
-    const manifest = await withBackup(directory, {}, async ({ view }) => view);
-    const { keys, finishedAt, clusterName } = manifest;
-    if (!json) showLost(screen, manifest);
-    const how = overwrite ? "overwriting keys that differ" : "without overwriting existing keys";
-    await confirm(
-      `Restore the backup of ${clusterName} taken at ${finishedAt} with ${pluralize(keys, "key")} through ` +
-        `${server.address}, ${how}?`,
-    );
-    const onProgress = progressReporter(new ProgressBar(screen, json));
-    const { target } = new RemoteCluster(server);
-    const view = await restoreBackup(directory, target, { keyspaces, overwrite, onProgress }).catch(
-      suggestOverwrite,
-    );
-    if (json) screen.json(view);
-    else screen.table(RESTORED, view.keyspaces, "the backup has no keyspaces");
-    return EXIT.good;
-  },
-};
-
 export const abandonRestore: CliCommand = {
   name: "abandon-restore",
   parameters: "",
@@ -140,19 +92,15 @@ export const abandonRestore: CliCommand = {
   },
 };
 
-function suggestOverwrite(error: unknown): never {
-  if (!(error instanceof RaftKVError) || error.code !== "RESTORE_CONFLICT") throw error;
-  const message = error.message.replace("overwrite such keys", "$&: --overwrite");
-  throw new CallFailed(error.code, message, error.action, error.outcome);
-}
-
 const STEPS: Readonly<Record<BackupProgress["step"], string>> = {
   save: "written",
   check: "checked",
+  unique: "checked for unique indexes",
+  delete: "compared for deletion",
   place: "restored",
 };
 
-function progressReporter(bar: ProgressBar): OnProgress {
+export function progressReporter(bar: ProgressBar): OnProgress {
   return ({ step, keyspace, keys, done }) => {
     const percent = `${Math.floor(done * 100)}%`.padStart(4);
     bar.update(done, `${percent} ${keyspace}: ${pluralize(keys, "key")} ${STEPS[step]}`);
@@ -171,14 +119,14 @@ function show(screen: Screen, directory: string, view: BackupView, isChecked: bo
   showLost(screen, view);
 }
 
-function showLost(screen: Screen, { keyspaces }: BackupView): void {
+export function showLost(screen: Screen, { keyspaces }: BackupView): void {
   for (const { shard, keys, at, lost } of keyspaces.flatMap(({ ranges }) => ranges)) {
     const what = keys === 0 ? "none of its keys" : `${pluralize(keys, "key")} of it as of ${at}`;
     if (lost) screen.line(screen.paint(`${shard} was lost: the backup has ${what}`, "yellow"));
   }
 }
 
-function namesOf(
+export function namesOf(
   option: string | boolean | undefined,
   ifEmpty: string,
 ): readonly string[] | undefined {

@@ -1,0 +1,136 @@
+/** The steps of restoring one keyspace. */
+import { RaftKVError } from "../../base/errors.ts";
+import type { KeyspaceSides, OnRead, SelectedChunk } from "./keyspace-sides.ts";
+import type { EntryChunk, PlacedEntries, RestoreTarget, TargetKeyspace } from "./ports.ts";
+import { surplusKeys } from "./prune.ts";
+import { sendChunks } from "./send-chunks.ts";
+import type { Trader } from "./trades.ts";
+import type { RestoredKeyspace } from "./types.ts";
+import { planTrades } from "./unique-conflicts.ts";
+
+type Counts = { -readonly [Field in keyof RestoredKeyspace]: RestoredKeyspace[Field] };
+
+/** In a dry run, `check` and `delete` count what the restore would do, and `place` is not called. */
+export class KeyspaceRestore {
+  readonly counts: Counts;
+  private readonly sides: KeyspaceSides;
+  private readonly target: RestoreTarget;
+  /** Only a dry run can lack it. */
+  private readonly into: TargetKeyspace | undefined;
+  private trades: readonly Trader[][] = [];
+
+  constructor(sides: KeyspaceSides, target: RestoreTarget, into: TargetKeyspace | undefined) {
+    this.sides = sides;
+    this.target = target;
+    this.into = into;
+    this.counts = { name: sides.name, keys: 0, placed: 0, equal: 0, overwritten: 0, deleted: 0 };
+  }
+
+  /** The keys that a pass over the backup reads, also outside the prefix. */
+  get savedKeys(): number {
+    return this.sides.saved.keys;
+  }
+
+  get needsCheck(): boolean {
+    const { dryRun, overwrite } = this.sides.options;
+    return dryRun === true || (!overwrite && this.into?.needsCheck === true);
+  }
+
+  /** Compares the values. @throws `RESTORE_CONFLICT` */
+  async check(onRead: OnRead): Promise<void> {
+    const { sides, target, into, counts } = this;
+    const { dryRun, overwrite = false, exact } = sides.options;
+    if (into === undefined) {
+      for await (const { count } of sides.chunks()) counts.keys += count;
+      for await (const { length } of sides.savedEntries(onRead)) counts.placed += length;
+      return;
+    }
+    await this.send(sides.chunks(), onRead, async ({ count, entries }) => {
+      const reply = await target.check(into, entries, { overwrite, exact });
+      if (reply.differing > 0 && !overwrite) throw conflict(into.name, reply.example, false);
+      // The step `delete` counts the keys whose saved entries have expired.
+      if (dryRun) this.add(count, { ...reply, deleted: 0 });
+    });
+  }
+
+  /** Compares the terms of unique indexes. @throws `UNIQUE_VIOLATION` */
+  async unique(onRead: OnRead): Promise<void> {
+    if (this.into !== undefined) this.trades = await planTrades(this.sides, this.into, onRead);
+  }
+
+  /** Tells a part such as a queue that its keys are being written, or have been. */
+  async mark(step: "start" | "finish"): Promise<void> {
+    const { overwrite, exact } = this.sides.options;
+    const discards = step === "start" && overwrite && !exact;
+    if (this.into?.needsMarks) await this.target.mark(this.into, discards ? "replace" : step);
+  }
+
+  /** Deletes the keys that the backup lacks. That also frees their unique terms. */
+  async delete(onRead: OnRead): Promise<void> {
+    const { sides, target, into, counts } = this;
+    const { dryRun, exact, signal } = sides.options;
+    if (!exact || !into?.needsCheck) return;
+    const send = async ({ entries }: EntryChunk) => {
+      const rule = { overwrite: true, exact };
+      const { deleted = 0 } = await target[dryRun ? "check" : "place"](into, entries, rule);
+      counts.deleted += deleted;
+    };
+    await sendChunks(surplusKeys(sides, into, onRead), send, { signal });
+  }
+
+  /** Writes the entries. A step that a unique index refuses changes none of its keys. */
+  async place(onRead: OnRead): Promise<void> {
+    const { sides, target, trades } = this;
+    const into = this.into as TargetKeyspace;
+    const { overwrite = false, exact, signal } = sides.options;
+    for (const step of trades) {
+      signal?.throwIfAborted();
+      const entries = Buffer.concat(step.map(({ bytes }) => bytes));
+      // A single value may be too large for a transaction.
+      if (step.length === 1) await target.place(into, entries, { overwrite });
+      else await target.swap(into, entries);
+      this.add(step.length, { placed: step.length, differing: step.length, equal: 0 });
+      onRead(0, 0);
+    }
+    const traded = new Set(trades.flat().map(({ identity }) => identity));
+    await this.send(sides.chunks(traded), onRead, async ({ count, entries }) => {
+      const reply = await target.place(into, entries, { overwrite, exact });
+      if (reply.differing > 0 && !overwrite) throw conflict(into.name, reply.example, true);
+      this.add(count, reply);
+    });
+  }
+
+  private send(
+    chunks: AsyncIterable<SelectedChunk>,
+    onRead: OnRead,
+    send: (chunk: EntryChunk) => Promise<void>,
+  ): Promise<void> {
+    let keys = 0;
+    const sendSelected = async (chunk: SelectedChunk) => {
+      if (chunk.count > 0) await send(chunk);
+      keys += chunk.read;
+      onRead(keys, keys / this.savedKeys);
+    };
+    return sendChunks(chunks, sendSelected, { signal: this.sides.options.signal });
+  }
+
+  private add(keys: number, reply: Omit<PlacedEntries, "example">): void {
+    const { counts } = this;
+    counts.keys += keys;
+    counts.placed += reply.placed;
+    counts.equal += reply.equal;
+    counts.overwritten += reply.differing;
+    counts.deleted += reply.deleted ?? 0;
+  }
+}
+
+function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {
+  const state = hasWritten ? "Keys that were already restored stay" : "Nothing was restored";
+  const message =
+    `the key ${example} of keyspace ${keyspace} has a different value than in the backup. ` +
+    `${state}; restore into an empty keyspace, or overwrite such keys`;
+  return new RaftKVError("RESTORE_CONFLICT", message, {
+    keyspace,
+    outcome: hasWritten ? "unknown" : "not applied",
+  });
+}

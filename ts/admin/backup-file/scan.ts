@@ -1,0 +1,82 @@
+/** Reads a keyspace's current entries without a cut. */
+import { setTimeout as sleep } from "node:timers/promises";
+import { type KeyIdentity, Reader } from "../../base/codec/index.ts";
+import { BACKUP_OWNER_POLL_MS, HASH_END } from "../../base/limits.ts";
+import { type EntryImage, readEntry } from "../../shard/protocol/entry-codec.ts";
+import type { BackupSource, OpenedRange, Registration } from "./ports.ts";
+import { BACKUP_ATTEMPTS, fetchChunks, isRetryable } from "./save.ts";
+
+/** A part of a scan. */
+export interface ScannedEntries {
+  readonly entries: readonly EntryImage[];
+  /** The fraction of the hash space that has been read. */
+  readonly done: number;
+}
+
+/**
+ * Yields every key of a keyspace once, shard by shard. An interrupted scan resumes after the last
+ * key instead of restarting, as a backup's does, because the caller has acted on the earlier ones.
+ */
+export async function* scanEntries(
+  source: BackupSource,
+  keyspace: Registration,
+  signal?: AbortSignal,
+): AsyncGenerator<ScannedEntries, void, undefined> {
+  const position = new Position();
+  for (let failures = 0; position.hash < HASH_END; ) {
+    const range = await source.open(keyspace, position.hash, true);
+    let [hasYielded, isComplete] = [false, false];
+    try {
+      const end = range.overlaps ? await ownedEnd(source, keyspace, range) : range.end;
+      for await (const chunk of fetchChunks(source, range, () => undefined, signal)) {
+        const entries: EntryImage[] = [];
+        for (const reader = new Reader(chunk.entries); reader.at < chunk.entries.length; ) {
+          const entry = readEntry(reader);
+          if (entry.hash < end && position.isNew(entry, range)) entries.push(entry);
+        }
+        if (entries.length === 0) continue;
+        [hasYielded, failures] = [true, 0];
+        yield { entries, done: position.hash / HASH_END };
+      }
+      position.moveTo(end);
+      [isComplete, failures] = [true, 0];
+    } catch (error) {
+      const canResume = range.isSorted === true || !hasYielded;
+      if (++failures >= BACKUP_ATTEMPTS || !canResume || !isRetryable(error)) throw error;
+      await sleep(BACKUP_OWNER_POLL_MS);
+    } finally {
+      if (!isComplete) await source.close(range.reading).catch(() => undefined);
+    }
+  }
+}
+
+/** The hash at which a scan resumes, and the keys with that hash that it has yielded. */
+class Position {
+  hash = 0;
+  private readonly seen = new Set<KeyIdentity>();
+
+  moveTo(hash: number): void {
+    if (hash !== this.hash) this.seen.clear();
+    this.hash = hash;
+  }
+
+  /** Records an entry of a range, and returns whether it is yet to be yielded. */
+  isNew({ hash, identity }: EntryImage, { isSorted }: OpenedRange): boolean {
+    if (this.seen.has(identity)) return false;
+    if (isSorted !== true) return true;
+    this.moveTo(hash);
+    this.seen.add(identity);
+    return true;
+  }
+}
+
+/** A shard that was recovered from before its split has stale copies of its neighbour's keys. */
+async function ownedEnd(
+  source: BackupSource,
+  keyspace: Registration,
+  { start, end }: OpenedRange,
+): Promise<number> {
+  const { keyspaces } = await source.describe();
+  const { shards = [] } = keyspaces.find(({ name }) => name === keyspace.name) ?? {};
+  return Math.min(end, shards.find((shard) => shard.start > start)?.start ?? end);
+}
