@@ -1,5 +1,5 @@
 /** Human-readable formatting that the CLI and the dashboard's page share. */
-import type { SnapshotView, TransferView } from "./types.ts";
+import type { RestorePointsView, SnapshotView, TransferView } from "./types.ts";
 
 /** An integer with thousands separators. */
 export function count(value: number): string {
@@ -30,6 +30,32 @@ export function largestUnits(seconds: number): (readonly [number, "d" | "h" | "m
   ] as const;
   const first = parts.findIndex(([value]) => value > 0);
   return parts.slice(first, first + 2).filter(([value]) => value > 0);
+}
+
+/** Milliseconds in their two largest units, such as `3 h 20 min`. */
+export function spanText(milliseconds: number): string {
+  return (
+    largestUnits(milliseconds / 1000)
+      .flat()
+      .join(" ") || "0 s"
+  );
+}
+
+const POINT_STATES: Readonly<Record<RestorePointsView["state"], string>> = {
+  ok: "",
+  starting: "",
+  failing: "failing",
+  overdue: "overdue",
+  restoring: "paused during a restore",
+  "waiting for data": "waiting for data, since the destination has another cluster's points",
+  off: "off, since no member has the backup option",
+  unknown: "unknown, since no responding member has the backup option",
+};
+
+/** The state of restore points and the age of the last, such as `failing; last point 3 min ago`. */
+export function restorePointsText({ state, last }: RestorePointsView): string {
+  const age = last === null ? "no point yet" : `last point ${spanText(last.ageMs)} ago`;
+  return POINT_STATES[state] ? `${POINT_STATES[state]}; ${age}` : age;
 }
 
 /** Strips the `node-` prefix. Commands accept both forms. */

@@ -17,11 +17,16 @@ import { type FleetNode, groupById } from "../cluster/placement/state.ts";
 import { majority } from "../cluster/placement/targets.ts";
 import { shardBytesMax } from "../cluster/planner/split-thresholds.ts";
 import { damageProblems } from "./diagnostics/damage.ts";
-import { type DeploymentFindings, deploymentFindings } from "./diagnostics/deployment.ts";
+import {
+  type DeploymentFindings,
+  type DeploymentReport,
+  deploymentFindings,
+} from "./diagnostics/deployment.ts";
 import { disklessWarnings } from "./diagnostics/diskless.ts";
 import { missingCodeProblems } from "./diagnostics/missing-code.ts";
 import { rangeProblems } from "./diagnostics/range-mismatch.ts";
-import { describeHolds } from "./diagnostics/restores.ts";
+import { restorePointFindings } from "./diagnostics/restore-points.ts";
+import { describeHolds, isRestoring } from "./diagnostics/restores.ts";
 import { sumTransactions } from "./diagnostics/transactions.ts";
 import { zoneWarnings } from "./diagnostics/zones.ts";
 import { dependentGroups } from "./maintenance.ts";
@@ -58,6 +63,7 @@ interface Survey {
 interface Inspection {
   readonly schedules: SchedulesView;
   readonly deployment: DeploymentFindings;
+  readonly deployments: ReadonlyMap<number, DeploymentReport | undefined>;
   readonly mismatches: readonly string[];
 }
 
@@ -103,7 +109,21 @@ async function inspect(ports: AdminPorts, found: Promise<Survey>): Promise<Inspe
     found.then(({ reports }) => rangeProblems(ports, leadersOf(reports))),
   ]);
   const deployment = deploymentFindings(deployments, (node) => ports.nameOf(node));
-  return { schedules, deployment, mismatches };
+  return { schedules, deployment, deployments, mismatches };
+}
+
+function restorePointsOf(ports: AdminPorts, { deployments }: Inspection) {
+  const fleet = ports.fleet();
+  const reports = [...deployments]
+    .sort(([a], [b]) => a - b)
+    .flatMap(([node, it]) => (it?.backup ? [[ports.nameOf(node), it.backup] as const] : []));
+  return restorePointFindings({
+    fleet,
+    reports: new Map(reports),
+    isComplete: [...fleet.nodes.keys()].every((node) => deployments.get(node) !== undefined),
+    isRestoring: ports.hasDirectory && isRestoring(ports.directory()),
+    now: Date.now(),
+  });
 }
 
 function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): Overview {
@@ -113,6 +133,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
   const allGroups = groupViews(ports, found);
   const groups = allGroups.filter(({ state }) => state !== "removing");
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
+  const points = restorePointsOf(ports, inspection);
   const problems = [
     ...storageProblems(ports),
     ...deployment.problems,
@@ -125,6 +146,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     ...describeHolds(ports.hasDirectory ? ports.directory() : undefined),
     ...missingCodeProblems(ports.fleet(), ports.hasDirectory ? ports.directory() : undefined),
     ...reportedProblems(ports, found.reports),
+    ...points.problems,
   ];
   const transactions = sumTransactions([...found.reports.values()].map((it) => it?.transactions));
   const sum = (of: "shards" | "keys" | "load") =>
@@ -142,6 +164,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
       ...disklessWarnings(ports.fleet()),
       ...deployment.warnings,
       ...ports.leaderOffload.warnings(),
+      ...points.warnings,
     ],
     nodes: { total: nodes.length, reachable: nodes.filter(({ leads }) => leads !== null).length },
     groups: {
@@ -166,6 +189,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     indexes: ports.hasDirectory ? declaredIndexViews(ports.directory(), found.reports) : [],
     calls: sumCalls(found.reports),
     clients: mergeClients(found.reports),
+    ...(points.view && { restorePoints: points.view }),
   };
   return { status, nodes, groups: allGroups, reports: found.reports };
 }

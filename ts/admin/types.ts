@@ -96,6 +96,49 @@ export interface StatusView {
    */
   readonly calls: CallsView;
   readonly clients: ClientsView;
+  /** Absent if no member has, or ever had, the `backup` option. */
+  readonly restorePoints?: RestorePointsView | undefined;
+}
+
+/** The state of continuous restore points. Times are ISO 8601. */
+export interface RestorePointsView {
+  /**
+   * `"overdue"` is a problem: the last point is older than two intervals and five minutes.
+   * `"off"` and `"unknown"` mean that no member, or no responding one, has the `backup` option.
+   */
+  readonly state:
+    | "ok"
+    | "starting"
+    | "failing"
+    | "overdue"
+    | "restoring"
+    | "waiting for data"
+    | "off"
+    | "unknown";
+  /** The writing member's `backup` option, or `null` where it is unknown. */
+  readonly to: string | null;
+  readonly everyMs: number | null;
+  readonly keepMs: number | null;
+  /** The last point that this cluster wrote, if any. */
+  readonly last: {
+    readonly id: string;
+    readonly time: string;
+    readonly ageMs: number;
+    readonly to: string;
+    readonly node: string;
+    readonly keys: number;
+    readonly uploadedBytes: number;
+    readonly durationMs: number;
+  } | null;
+  /** The failed attempts since the last point. */
+  readonly failures: number;
+  /** The last failed attempt, even if a point has been written since. */
+  readonly lastFailure: {
+    readonly at: string;
+    readonly node: string;
+    readonly code: string;
+    readonly message: string;
+  } | null;
 }
 
 /** Counts of the application's calls. A call counts once, however often it is retried. */

@@ -49,6 +49,7 @@ export type {
 } from "../config/logging/events.ts";
 export type { AdminOptions, DashboardOptions } from "../config/options/admin-options.ts";
 export type { AdminSettings } from "../config/options/admin-settings.ts";
+export type { RestorePointOptions } from "../config/options/backup-options.ts";
 export type {
   CallOptions,
   CommandOptions,

@@ -57,6 +57,7 @@ export function nodeMetrics(
   groups(out, core);
   cluster(out, core);
   deployment(out, core, keyspaces);
+  restorePoints(out, core);
   if (keyspaces.directory !== undefined) directory(out, keyspaces.directory, shards);
   if (queues.length > 0) jobs(out, queues);
   eventLoop(out);
@@ -379,6 +380,42 @@ function deployment(out: Exposition, core: Core, keyspaces: LocalKeyspaces): voi
     "cluster_conflict",
     "1 while this node is in contact with another cluster that has the same name.",
     Number(core.clusterConflict.current !== undefined),
+  );
+}
+
+/** A series that is not known yet is omitted, since 0 would look like a fresh point. */
+function restorePoints(out: Exposition, { settings, fleet }: Core): void {
+  const record = fleet.restorePoints;
+  if (settings.backup === undefined && record === undefined) return;
+  const gauge = (name: string, help: string, value: number | undefined) =>
+    out.gauge(name, help, value === undefined ? [] : [[{}, value]]);
+  const seconds = (ms: number | undefined) => (ms === undefined ? ms : Math.max(0, ms) / 1000);
+  const last = record?.last ?? undefined;
+  gauge(
+    "restore_point_interval_seconds",
+    "The time between restore points, on a member with the backup option.",
+    seconds(settings.backup?.every),
+  );
+  gauge(
+    "restore_point_age_seconds",
+    `Age of the last restore point ${CLUSTER_WIDE}.`,
+    seconds(last && Date.now() - last.time),
+  );
+  gauge(
+    "restore_point_duration_seconds",
+    `Time that writing it took ${CLUSTER_WIDE}.`,
+    seconds(last?.durationMs),
+  );
+  gauge(
+    "restore_point_uploaded_bytes",
+    `Bytes that it added ${CLUSTER_WIDE}.`,
+    last?.uploadedBytes,
+  );
+  gauge("restore_point_failures", `Failed attempts since then ${CLUSTER_WIDE}.`, record?.failures);
+  gauge(
+    "restore_point_failure_age_seconds",
+    `Time since the last failed attempt ${CLUSTER_WIDE}.`,
+    seconds(record?.lastFailure ? Date.now() - record.lastFailure.at : undefined),
   );
 }
 

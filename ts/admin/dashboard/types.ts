@@ -5,6 +5,7 @@ import type {
   ClientsView,
   IndexView,
   NodeView,
+  RestorePointsView,
   SchedulesView,
   SnapshotView,
   StoredBytes,
@@ -219,6 +220,8 @@ export interface NodeState {
   readonly keyspaces: readonly KeyspaceSummary[];
   /** Of all reachable members. Omitted until one has seen a transaction. */
   readonly transactions?: TransactionsView | undefined;
+  /** As in `status`. */
+  readonly restorePoints?: RestorePointsView | undefined;
   /** The interval over which load is measured, in milliseconds. */
   readonly loadInterval: number;
   readonly queues: readonly QueueSummary[];

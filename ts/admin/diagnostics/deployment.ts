@@ -1,4 +1,5 @@
 /** Detects nodes that run different code, and a second cluster with the same name. */
+import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 
 /** The transport reports a continuing refusal once a minute, and seeds are called every 15 s. */
 const CONFLICT_TTL_MS = 90_000;
@@ -9,6 +10,18 @@ export interface DeploymentReport {
   readonly code: ReadonlyMap<string, string>;
   /** See `ClusterConflict.current`. */
   readonly clusterConflict: string | undefined;
+  /** Absent without the `backup` option. */
+  readonly backup?: BackupReport | undefined;
+}
+
+/** A member's `backup` option, and whether it could write the next restore point. */
+export interface BackupReport extends RestorePointSettings {
+  /** Its time of day, in Unix milliseconds. */
+  readonly now: number;
+  /** Whether `RaftKV.init` has started its scheduler. */
+  readonly isStarted: boolean;
+  /** See `PointScheduler.destinationProblem`. */
+  readonly problem: string | undefined;
 }
 
 /** Messages for `status` and the dashboard. */

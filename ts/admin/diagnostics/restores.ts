@@ -5,6 +5,11 @@ import { ABANDON_ADVICE } from "../backup-file/common.ts";
 /** How many keyspaces a message names. */
 const NAMES_MAX = 5;
 
+/** Whether a restore has begun to write and has not finished. */
+export function isRestoring({ keyspaces }: DirectoryState): boolean {
+  return [...keyspaces.values()].some(({ settings }) => settings.hold?.by === "restore");
+}
+
 /** Describes the keyspaces that a restore or an import holds, with the remedy. */
 export function describeHolds(directory: DirectoryState | undefined): string[] {
   const keyspaces = [...(directory?.keyspaces.values() ?? [])];

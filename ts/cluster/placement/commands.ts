@@ -3,6 +3,7 @@
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { FleetGroup, GroupSettings } from "./group.ts";
 import type { Gap } from "./recovery-gaps.ts";
+import type { BeginRestorePoint, ReportRestorePoint } from "./restore-points.ts";
 import type { FleetImage, FleetNode } from "./state.ts";
 
 /** A node's description in its join request. */
@@ -57,6 +58,8 @@ export type FleetCommand =
   | { readonly type: "enableFeatureLevel"; readonly level: number }
   /** Sets the next target of at most `limit` misplaced groups. */
   | { readonly type: "balance"; readonly limit: number }
+  | BeginRestorePoint
+  | ReportRestorePoint
   | NodeCommand;
 
 /** A command about a node. */
@@ -208,6 +211,8 @@ export interface FleetReplies {
   renewGroup: { readonly ok: true };
   /** How many targets were set. */
   balance: { readonly ok: true; readonly retargeted: number };
+  beginRestorePoint: { readonly ok: true; readonly holdsLock: boolean };
+  reportRestorePoint: { readonly ok: true; readonly holdsLock: boolean };
   markUnreachable: { readonly ok: true };
   markReachable: { readonly ok: true };
   endProbation: { readonly ok: true };

@@ -26,6 +26,7 @@ import {
 import type { FleetGroup } from "./group.ts";
 import { adoptOrphan, recordRewind } from "./lost-nodes.ts";
 import { applyNodeCommand, dropIfUnreferenced } from "./node-commands.ts";
+import { applyRestorePointCommand } from "./restore-points.ts";
 import { usesSafePlacement } from "./safety.ts";
 import {
   emptyFleet,
@@ -116,6 +117,15 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
       return enableFeatureLevel(state, command.level);
     case "balance":
       return balance(state, command.limit);
+    case "beginRestorePoint":
+    case "reportRestorePoint": {
+      const restorePoints = applyRestorePointCommand(state.restorePoints, command);
+      if (restorePoints === undefined) return [{ ok: true, holdsLock: false }, state];
+      return [
+        { ok: true, holdsLock: true },
+        { ...state, restorePoints },
+      ];
+    }
     case "joinNode":
     case "leaveNode":
     case "bindModules":

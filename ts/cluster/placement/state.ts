@@ -3,6 +3,7 @@ import { isInMemory } from "../../base/durability.ts";
 import { UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
 import { type FleetGroup, isNativeGroup, isPartOf } from "./group.ts";
 import { FleetGroups } from "./group-index.ts";
+import type { RestorePointsRecord } from "./restore-points.ts";
 
 /** Group id of the fleet itself. */
 export const FLEET_GROUP = 1;
@@ -70,6 +71,8 @@ export interface FleetState {
   readonly transactionsEnabled?: true;
   /** Read through `enabledFeatureLevel`. */
   readonly featureLevel?: number;
+  /** Absent until a member has tried to write a restore point. */
+  readonly restorePoints?: RestorePointsRecord;
 }
 
 /** The fleet before any command. */

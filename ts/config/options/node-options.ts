@@ -1,6 +1,6 @@
 /** Resolves and validates node options before anything is opened. */
 import { existsSync, readdirSync } from "node:fs";
-import { isAbsolute, resolve } from "node:path";
+import { isAbsolute, resolve, sep } from "node:path";
 import { checkDurability, type Durability } from "../../base/durability.ts";
 import { type Environment, readVariable, unquote } from "../../base/environment.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -20,6 +20,11 @@ import {
 } from "../../replica/addon/secret.ts";
 import { type AdminOptions, resolveAdmin } from "./admin-options.ts";
 import { type AdminSettings, isLoopback, splitAddress } from "./admin-settings.ts";
+import {
+  type RestorePointOptions,
+  type RestorePointSettings,
+  resolveBackup,
+} from "./backup-options.ts";
 import { LOG_LEVELS, type Logger, type LogLevel } from "./logger.ts";
 import { defaultMemory, parseMemory } from "./memory.ts";
 import { resolveTls, type TlsOptions, type TlsSettings } from "./tls.ts";
@@ -128,6 +133,11 @@ export interface NodeOptions {
    */
   readonly admin?: AdminOptions | undefined;
   /**
+   * Makes the cluster write a restore point every minute, and expire old ones. Pass the same on every
+   * member. Off by default, and `null` ignores the variables. `RAFT_KV_BACKUP_TO`, `_EVERY`, `_KEEP`
+   */
+  readonly backup?: RestorePointOptions | null | undefined;
+  /**
    * Receives log messages, including the engine's. `null` disables logging. By default, warnings
    * and errors go to standard error.
    */
@@ -173,6 +183,8 @@ export interface NodeSettings {
   readonly nodePurgeFailureTimeWindow: number;
   readonly nodeProbationPeriod: number;
   readonly admin: AdminSettings | undefined;
+  /** Present only if enabled. */
+  readonly backup?: RestorePointSettings;
   /** `undefined`: standard error. */
   readonly logger: Logger | null | undefined;
   readonly logLevel: LogLevel;
@@ -214,6 +226,7 @@ const OPTION_NAMES: readonly string[] = [
   "maxClientKeyspaces",
   ...TIME_NAMES,
   "admin",
+  "backup",
   "logger",
   "logLevel",
   "traceArguments",
@@ -258,6 +271,7 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
     given.secret === undefined
       ? secretsFromEnvironment(environment)
       : parseSecrets(given.secret, "secret");
+  const backup = resolveBackup(given.backup, environment);
   const settings: NodeSettings = {
     dataDir: source.take("dataDir", "RAFT_KV_DATA_DIR", dataDir) ?? "./raft-kv-data",
     ...(source.take("shared", "RAFT_KV_SHARED", flagOrText) && { shared: true }),
@@ -282,6 +296,7 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
     ...literalSettings(given, environment),
     ...times,
     admin: resolveAdmin(given.admin, environment, secret !== undefined),
+    ...(backup && { backup }),
     logger: logger(given.logger),
     logLevel: source.take("logLevel", "RAFT_KV_LOG_LEVEL", logLevel) ?? "info",
     traceArguments: flag("traceArguments", given.traceArguments),
@@ -380,6 +395,10 @@ function checkCombinations(settings: NodeSettings): void {
   }
   if (settings.shared && settings.dataDir === ":memory:") {
     throw invalidOption("dataDir", ":memory:", "a directory when shared (RAFT_KV_SHARED) is set");
+  }
+  const { backup, dataDir } = settings;
+  if (backup !== undefined && `${backup.to}${sep}`.startsWith(`${resolve(dataDir)}${sep}`)) {
+    throw invalidOption("backup.to", backup.to, "outside dataDir, or it is lost with the data");
   }
   if ((settings.bootstrapExpect ?? 1) > 1 && peers.length === 0) {
     const allowed = "given together with seeds: without them this node founds a cluster at once";

@@ -2,6 +2,7 @@
 
 import { ConflictChecks } from "../../admin/backup/conflicts.ts";
 import { CutParticipant } from "../../admin/backup/cut-participant.ts";
+import type { PointScheduler } from "../../admin/backup/point-scheduler.ts";
 import { BackupScans } from "../../admin/backup/scans.ts";
 import { ClusterConflict } from "../../admin/diagnostics/deployment.ts";
 import { GroupSurvey } from "../../admin/group-survey.ts";
@@ -166,6 +167,8 @@ export class Core implements NodeContext, HostListener {
   onClosing: (() => void) | undefined;
   /** Set in a client and in a process of a shared node. */
   reporter: CallReporter | undefined;
+  /** Set by `KeyspaceService` on a member with the `backup` option. */
+  restorePoints: PointScheduler | undefined;
   /** Set by `LocalKeyspaces`. */
   keyspaces: KeyspacesPort | undefined;
   /** Set if this process has no replicas of the fleet and the directory, or is losing them. */
@@ -274,6 +277,12 @@ export class Core implements NodeContext, HostListener {
       deployment: () => ({
         code: this.keyspaces?.metrics.fingerprints() ?? new Map(),
         clusterConflict: this.clusterConflict.current,
+        backup: settings.backup && {
+          ...settings.backup,
+          now: Date.now(),
+          isStarted: this.restorePoints !== undefined,
+          problem: this.restorePoints?.destinationProblem,
+        },
       }),
       clients: this.clients,
       callCounts: () => ownCallCounts(this),

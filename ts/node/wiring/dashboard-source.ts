@@ -122,6 +122,7 @@ class NodeDashboardView implements DashboardNode {
         readings.map((it) => currentOf(it, queueIntervalMs, keyspaces.directory, outage)),
       ),
       clients: status.clients,
+      restorePoints: status.restorePoints,
       ...((schedules.total > 0 || schedules.unreadable.length > 0) && { schedules }),
     };
   }

@@ -15,6 +15,7 @@ import { showPage } from "./navigation.ts";
 import { Nodes } from "./nodes.ts";
 import { Problems } from "./problems.ts";
 import { Queues } from "./queues.ts";
+import { RestorePoints } from "./restore-points.ts";
 import { parseRoute } from "./route.ts";
 import { Schedules } from "./schedules.ts";
 import { staleView } from "./stale.ts";
@@ -34,6 +35,7 @@ const overview = [
   new Keyspaces(render),
   new Queues(),
   new Nodes(),
+  new RestorePoints(),
   new Events(),
 ];
 const keyspace = new KeyspacePage(model, new DataClient(), render);

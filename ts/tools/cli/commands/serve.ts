@@ -34,6 +34,12 @@ export const serve: CliCommand = {
     zone: { type: "string", help: `NAME: this member's failure domain (${ZONE_DEFAULT})` },
     admin: { type: "string", help: "HOST:PORT: serve the admin API, metrics and probes" },
     insecure: { type: "boolean", help: "without a secret, give anyone who connects full access" },
+    "backup-to": {
+      type: "string",
+      help: "LOCATION: write restore points to s3://… or a directory",
+    },
+    "backup-every": { type: "string", help: "TIME: between restore points (1m)" },
+    "backup-keep": { type: "string", help: "TIME: how long restore points are kept (3d)" },
     module: { type: "string", help: "FILE: opens the application's own keyspaces" },
   },
   async run(invocation) {
@@ -98,12 +104,15 @@ function stringFlags(options: Invocation["options"]): Flags {
 }
 
 /** Flags override the module file's options, which override the environment. */
-function nodeOptions(
-  { data, listen, advertise, seeds, admin }: Flags,
-  base: NodeOptions,
-): NodeOptions {
+function nodeOptions(flags: Flags, base: NodeOptions): NodeOptions {
+  const { data, listen, advertise, seeds, admin } = flags;
+  const backup = ["to", "every", "keep"].flatMap((part) => {
+    const value = flags[`backup-${part}`];
+    return value === undefined ? [] : [[part, value]];
+  });
   return {
     ...base,
+    ...(backup.length > 0 && { backup: { ...base.backup, ...Object.fromEntries(backup) } }),
     dataDir: data ?? base.dataDir,
     listen: listen ?? base.listen ?? readVariable(process.env, "RAFT_KV_LISTEN") ?? LISTEN_DEFAULT,
     advertise: advertise ?? base.advertise,

@@ -1,11 +1,12 @@
 /** `raft-kv status` */
 
-import { snapshotText, transferText } from "../../../admin/format.ts";
+import { restorePointsText, snapshotText, spanText, transferText } from "../../../admin/format.ts";
 import { describeProgress } from "../../../admin/indexes/types.ts";
 import type {
   CallsView,
   ClientsView,
   ClientView,
+  RestorePointsView,
   SchedulesView,
   ScheduleView,
   StatusView,
@@ -64,6 +65,7 @@ export const status: CliCommand = {
       const { name, ...stored } = view.fullestShard;
       rows.push(["fullest", `${name} stores ${storedBytes(stored)}, and splits above that`]);
     }
+    if (view.restorePoints !== undefined) rows.push(...pointRows(screen, view.restorePoints));
     rows.push(["calls", callsSummary(view.calls)]);
     if (view.clients.total > 0) rows.push(["clients", `${count(view.clients.total)} connected`]);
     const schedules = schedulesSummary(view.schedules);
@@ -125,6 +127,17 @@ function summarize(problems: readonly string[]): readonly string[] {
     ...problems.filter((problem) => groupOf(problem) === undefined),
     `${count(names.length)} groups have no leader, such as ${some}; raft-kv groups lists them`,
   ];
+}
+
+function pointRows(screen: Screen, view: RestorePointsView): (readonly [string, ...Line])[] {
+  const { state, to, everyMs, failures, lastFailure } = view;
+  const colour = state === "failing" || state === "overdue" ? "red" : undefined;
+  const schedule = everyMs === null ? "" : ` (every ${spanText(everyMs)} to ${to})`;
+  const row = ["backup", screen.paint(restorePointsText(view), colour), schedule] as const;
+  // A current failure is among the warnings.
+  if (lastFailure === null || failures > 0) return [row];
+  const { at, node, message } = lastFailure;
+  return [row, ["", screen.paint(`last failure at ${at} on ${node}: ${message}`, "dim")]];
 }
 
 function callsSummary({ commands, queries, failures }: CallsView): string {

@@ -58,6 +58,8 @@ const TEST_DEFAULTS: NodeOptions = {
   durability: "buffered",
   // Tests should not write a generated secret into the home directory.
   insecure: true,
+  // Nor write to the destination in RAFT_KV_BACKUP_TO.
+  backup: null,
   // Failures are intentional here.
   logger: null,
 };

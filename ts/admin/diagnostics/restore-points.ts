@@ -1,0 +1,115 @@
+/** The status of continuous restore points, from the fleet's record and the members' options. */
+import { nodesBlocking } from "../../cluster/placement/feature-level.ts";
+import {
+  type PointFailure,
+  RESTORE_POINTS_LEVEL,
+  type RestorePointsRecord,
+} from "../../cluster/placement/restore-points.ts";
+import type { FleetState } from "../../cluster/placement/state.ts";
+import type { RestorePointSettings } from "../../config/options/backup-options.ts";
+import { spanText } from "../format.ts";
+import type { RestorePointsView } from "../types.ts";
+import type { BackupReport, DeploymentFindings } from "./deployment.ts";
+
+/** Allows for a slow point and a takeover. The recommended alert has the same threshold. */
+const OVERDUE_GRACE_MS = 300_000;
+
+/** What the status is derived from. */
+export interface RestorePointFacts {
+  readonly fleet: FleetState;
+  /** By member name. */
+  readonly reports: ReadonlyMap<string, BackupReport>;
+  /** Whether every member has answered, so that `reports` has all with the option. */
+  readonly isComplete: boolean;
+  readonly isRestoring: boolean;
+  readonly now: number;
+}
+
+/** The view is absent in a cluster that has never had the option. */
+export function restorePointFindings(
+  facts: RestorePointFacts,
+): DeploymentFindings & { readonly view?: RestorePointsView } {
+  const { fleet, reports, now } = facts;
+  const record = fleet.restorePoints;
+  if (record === undefined && reports.size === 0) return { problems: [], warnings: [] };
+  const writer = fleet.nodes.get(record?.writer ?? 0)?.name;
+  const settings = reports.get(writer ?? "") ?? [...reports.values()][0];
+  const last = record?.last;
+  const view: RestorePointsView = {
+    state: stateOf(facts, settings),
+    to: settings?.to ?? last?.to ?? null,
+    everyMs: settings?.every ?? null,
+    keepMs: settings?.keep ?? null,
+    last: last
+      ? { ...last, time: new Date(last.time).toISOString(), ageMs: Math.max(0, now - last.time) }
+      : null,
+    failures: record?.failures ?? 0,
+    lastFailure: record?.lastFailure ? failureView(record.lastFailure) : null,
+  };
+  if (view.state === "off") return { view, problems: [], warnings: [] };
+  const problems = view.state === "overdue" && record ? [overdueProblem(record, now)] : [];
+  return { view, problems, warnings: [...failureWarnings(record), ...setupWarnings(facts)] };
+}
+
+function stateOf(
+  { fleet: { restorePoints: record }, isComplete, isRestoring, now }: RestorePointFacts,
+  settings: RestorePointSettings | undefined,
+): RestorePointsView["state"] {
+  if (settings === undefined) return isComplete ? "off" : "unknown";
+  if (isRestoring) return "restoring";
+  if (record === undefined) return "starting";
+  if (record.isWaitingForData) return "waiting for data";
+  const ageMs = now - (record.last?.time ?? record.since);
+  if (ageMs > 2 * settings.every + OVERDUE_GRACE_MS) return "overdue";
+  if (record.failures > 0) return "failing";
+  return record.last === null ? "starting" : "ok";
+}
+
+function failureView({ at, ...failure }: PointFailure): RestorePointsView["lastFailure"] {
+  return { at: new Date(at).toISOString(), ...failure };
+}
+
+function overdueProblem({ last, since }: RestorePointsRecord, now: number): string {
+  if (last === null) return `no restore point has been written in ${spanText(now - since)}`;
+  return `the last restore point is ${spanText(now - last.time)} old`;
+}
+
+function failureWarnings(record: RestorePointsRecord | undefined): string[] {
+  const text = (what: string, failure: PointFailure | null | undefined) =>
+    failure
+      ? [
+          `${failure.node} could not ${what} at ${new Date(failure.at).toISOString()}: ${failure.message}`,
+        ]
+      : [];
+  return [
+    ...text("write a restore point", record?.failures ? record.lastFailure : null),
+    ...text("expire old restore points", record?.expiry?.failure),
+  ];
+}
+
+function setupWarnings({ fleet, reports, isComplete }: RestorePointFacts): string[] {
+  const warnings = [...reports].flatMap(([name, { problem }]) =>
+    problem === undefined ? [] : [`${name} ${problem}`],
+  );
+  const older = nodesBlocking(fleet.nodes.values(), RESTORE_POINTS_LEVEL).map(({ name }) => name);
+  if (older.length > 0) {
+    warnings.push(`restore points begin once these nodes are upgraded: ${older.join(", ")}`);
+  } else if (isComplete && reports.size === 1 && fleet.nodes.size > 1) {
+    const [name] = reports.keys();
+    warnings.push(`only ${name} has the backup option, so restore points stop while it is down`);
+  }
+  if (reports.size > 0 && ![...reports.values()].some(({ isStarted }) => isStarted))
+    warnings.push("restore points begin once a member with the backup option calls RaftKV.init()");
+  const variants = new Map<string, string[]>();
+  for (const [name, { to, every, keep }] of reports) {
+    const text = `${to} every ${spanText(every)} for ${spanText(keep)}`;
+    variants.set(text, [...(variants.get(text) ?? []), name]);
+  }
+  if (variants.size > 1) {
+    const list = [...variants].map(([text, names]) => `${text} on ${names.join(", ")}`).join("; ");
+    warnings.push(
+      `members have different backup options (${list}). The member that writes a point uses its own`,
+    );
+  }
+  return warnings;
+}
