@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (573795877a2da453) by `npm run build`. Private.
+// Generated from crates/addon/src (9ce4e39211cb2ae9) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -271,6 +271,12 @@ export declare class NativeEngine {
    * null if the shard does not own `from`.
    */
   readShard(group: number, from: number, now: number): NativeShardCursor | null
+  /**
+   * Marks this moment, and opens a cursor over what has changed since an earlier mark, or over
+   * all records if this replica does not know that mark. Expired keys are included. Returns null
+   * if the shard does not own the start.
+   */
+  readChanges(group: number, query: NativeChangeQuery): NativeShardCursor | null
   /** Like the cursor's `next`, but does not block on the disk. */
   nextPage(group: number, cursor: NativeShardCursor, maxBytes: number): Buffer | null | Promise<Buffer | null>
   /** Lists the large snapshots that this node is writing, sending or loading. Empty once closed. */
@@ -379,6 +385,12 @@ export declare class NativeShardCursor {
   readonly end: number
   /** The shard's total key count. */
   readonly keys: number
+  /** The shard's change counter. */
+  readonly changes: number
+  /** Whether it yields only changes. A deleted key then has an empty value. */
+  readonly isDelta: boolean
+  /** Whether it yields only changes, and there are none. */
+  readonly isUnchanged: boolean
   /**
    * Returns about `maxBytes` of records, or null at the end. A page may be empty if it spans
    * many expired keys.
@@ -443,6 +455,8 @@ export declare class NativeStandaloneShard {
   keys(from: number, limit: number, now: number): Buffer | null
   /** Opens a cursor, or returns null if the shard does not own `from`. */
   read(from: number, now: number): NativeShardCursor | null
+  /** Marks this moment, and opens a cursor over the changes since an earlier mark. */
+  readChanges(query: NativeChangeQuery): NativeShardCursor | null
   /** Collects the expiries and alarms due at `now`. */
   collectDue(now: number, notifyHook: boolean, keys: number, bytes: number): Buffer
   /** Reads the pending hook events of entries after index `after`. */
@@ -502,6 +516,20 @@ export interface NativeAddressResponse {
   address: string
   /** The response body. */
   body: Buffer
+}
+
+/** Asks for the changes to a hash range. */
+export interface NativeChangeQuery {
+  /** The first hash. */
+  start: number
+  /** The exclusive end, which is clipped to the shard's range. */
+  end: number
+  /** A unique name for this moment. */
+  mark: number
+  /** The mark after which changes are wanted, or 0 for all records. */
+  since: number
+  /** The marks that later queries may name. */
+  kept: Array<number>
 }
 
 /** This node's view of a group. */

@@ -2,6 +2,7 @@
 import { RaftKVError } from "../../ts/base/errors.ts";
 import { loadBinding } from "../../ts/replica/addon/binding.ts";
 import type {
+  ChangeQuery,
   ExpiryLimits,
   HandoffSize,
   NativeEngine,
@@ -308,6 +309,10 @@ export class NativeShardEngine extends EngineCore {
 
   readShard(group: number, from: number, now: number): NativeShardCursor | null {
     return this.shard(group)?.read(from, now) ?? null;
+  }
+
+  readChanges(group: number, query: ChangeQuery): NativeShardCursor | null {
+    return this.shard(group)?.readChanges(query) ?? null;
   }
 
   async shardChecksum(group: number, index: number): Promise<string | null> {

@@ -11,7 +11,7 @@ use napi::bindgen_prelude::{Buffer, Either, Object};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use raft_kv_engine::{Engine, EngineError, OwnedRecords, Record};
-use raft_kv_state::NonBlockingScan;
+use raft_kv_state::{ChangeQuery, Extent, NonBlockingScan};
 
 use crate::{
     arguments::{id, integer, number},
@@ -216,6 +216,22 @@ impl NativeEngine {
         Ok(records.map(Into::into))
     }
 
+    /// Marks this moment, and opens a cursor over what has changed since an earlier mark, or over
+    /// all records if this replica does not know that mark. Expired keys are included. Returns null
+    /// if the shard does not own the start.
+    #[napi(catch_unwind, ts_return_type = "NativeShardCursor | null")]
+    pub fn read_changes(
+        &self,
+        group: f64,
+        query: NativeChangeQuery,
+    ) -> Result<Option<NativeShardCursor>> {
+        let (group, query) = (id("group", group)?, query.parse()?);
+        let scan = self
+            .delivery
+            .with_engine(|engine| Ok(engine.mark_and_scan(group, &query)))?;
+        Ok(scan.map(Into::into))
+    }
+
     /// Like the cursor's `next`, but does not block on the disk.
     #[napi(
         catch_unwind,
@@ -267,6 +283,34 @@ impl NativeEngine {
     }
 }
 
+/// Asks for the changes to a hash range.
+#[napi(object)]
+pub struct NativeChangeQuery {
+    /// The first hash.
+    pub start: f64,
+    /// The exclusive end, which is clipped to the shard's range.
+    pub end: f64,
+    /// A unique name for this moment.
+    pub mark: f64,
+    /// The mark after which changes are wanted, or 0 for all records.
+    pub since: f64,
+    /// The marks that later queries may name.
+    pub kept: Vec<f64>,
+}
+
+impl NativeChangeQuery {
+    pub(crate) fn parse(self) -> Result<ChangeQuery> {
+        let kept = self.kept.into_iter().map(|mark| number("kept", mark));
+        Ok(ChangeQuery {
+            start: id("start", self.start)?,
+            end: id("end", self.end)?,
+            mark: number("mark", self.mark)?,
+            since: Some(number("since", self.since)?).filter(|&since| since != 0),
+            kept: kept.collect::<Result<_>>()?,
+        })
+    }
+}
+
 /// A cursor over a point-in-time view of a shard, which keeps accepting writes.
 #[napi]
 pub struct NativeShardCursor {
@@ -276,15 +320,33 @@ pub struct NativeShardCursor {
     /// The shard's total key count.
     #[napi(readonly)]
     pub keys: f64,
+    /// The shard's change counter.
+    #[napi(readonly)]
+    pub changes: f64,
+    /// Whether it yields only changes. A deleted key then has an empty value.
+    #[napi(readonly)]
+    pub is_delta: bool,
+    /// Whether it yields only changes, and there are none.
+    #[napi(readonly)]
+    pub is_unchanged: bool,
     /// `None` once closed.
     records: Arc<Mutex<Option<OwnedRecords>>>,
 }
 
 impl From<OwnedRecords> for NativeShardCursor {
     fn from(records: OwnedRecords) -> Self {
+        (records, Extent::All).into()
+    }
+}
+
+impl From<(OwnedRecords, Extent)> for NativeShardCursor {
+    fn from((records, extent): (OwnedRecords, Extent)) -> Self {
         Self {
             end: records.end,
             keys: records.keys as f64,
+            changes: records.changes as f64,
+            is_delta: extent != Extent::All,
+            is_unchanged: extent == Extent::Nothing,
             records: Arc::new(Mutex::new(Some(records))),
         }
     }

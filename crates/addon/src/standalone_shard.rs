@@ -13,7 +13,7 @@ use crate::{
     handoff::NativeHandoffSize,
     limits::{HASH_MAX, ID_MAX},
     listing::{encode_list_page, encode_selected_keys, key_bounds, list_query, selection},
-    pages::NativeShardCursor,
+    pages::{NativeChangeQuery, NativeShardCursor},
     rebuilds::NativeShardState,
     shard_bytes::{
         encode_answer, encode_chunks, encode_copy_batch, encode_expiry_batch, encode_hook_events,
@@ -207,6 +207,12 @@ impl NativeStandaloneShard {
     #[napi(catch_unwind, ts_return_type = "NativeShardCursor | null")]
     pub fn read(&self, from: f64, now: f64) -> Result<Option<NativeShardCursor>> {
         Ok(self.records(from, now)?.map(Into::into))
+    }
+
+    /// Marks this moment, and opens a cursor over the changes since an earlier mark.
+    #[napi(catch_unwind, ts_return_type = "NativeShardCursor | null")]
+    pub fn read_changes(&mut self, query: NativeChangeQuery) -> Result<Option<NativeShardCursor>> {
+        Ok(self.shard.mark_and_scan(&query.parse()?).map(Into::into))
     }
 
     /// Collects the expiries and alarms due at `now`.

@@ -74,9 +74,10 @@ pub use guards::{Guard, without};
 pub use ids::IdUsage;
 pub use sessions::{HandoffSize, IdempotencyLookup, UnacknowledgedResults};
 pub use shard::{
-    Answer, ApplyResult, CopyBatch, Effect, ExpiryBatch, ExpiryLimits, HookEventQuery, HookEvents,
-    KeyBounds, KeyChange, ListPage, ListQuery, OwnedRecords, Parked, Rejection, RemainingKeys,
-    Reply, SelectedKeys, Selection, Shard, Status, TransferOutcome, Verdict,
+    Answer, ApplyResult, ChangeQuery, CopyBatch, Effect, ExpiryBatch, ExpiryLimits, Extent,
+    HookEventQuery, HookEvents, KeyBounds, KeyChange, ListPage, ListQuery, OwnedRecords, Parked,
+    Rejection, RemainingKeys, Reply, SelectedKeys, Selection, Shard, Status, TransferOutcome,
+    Verdict,
 };
 pub use small_bytes::SmallBytes;
 pub use snapshot::{

@@ -52,6 +52,7 @@ export type MemberAddress = Readonly<Binding.NativeMember>;
 export type NativeShardInfo = Readonly<Binding.NativeShardStatus>;
 export type NativeShardState = Binding.NativeShardState;
 export type StoredGroup = Readonly<Binding.NativeStoredGroup>;
+export type ChangeQuery = Readonly<Binding.NativeChangeQuery>;
 export type TrackedRecord = Binding.NativeTrackedRecord;
 export type UnacknowledgedResults = Readonly<Binding.NativeUnacknowledgedResults>;
 
@@ -132,6 +133,7 @@ interface AdaptedMethods {
   listen(options: ListenOptions): Promise<string>;
   startDialing(options: Pick<ListenOptions, "tls">): Promise<void>;
   readShard(group: number, from: number, now: number): NativeShardCursor | null;
+  readChanges(group: number, query: ChangeQuery): NativeShardCursor | null;
   collectDue(
     group: number,
     now: number,

@@ -10,6 +10,7 @@ import { DRAIN_BYTES_MAX, isClientNode } from "../../base/limits.ts";
 import { type Binding, loadBinding } from "./binding.ts";
 import { EventDelivery } from "./delivery.ts";
 import type {
+  ChangeQuery,
   EngineOptions,
   ExpiryLimits,
   ForwardedMethods,
@@ -136,11 +137,23 @@ class OpenEngine extends KeyCalls {
   }
 
   readShard(group: number, from: number, now: number): NativeShardCursor | null {
-    const cursor = callNative(() => this.native.readShard(group, from, now));
+    return this.openCursor(group, () => this.native.readShard(group, from, now));
+  }
+
+  readChanges(group: number, query: ChangeQuery): NativeShardCursor | null {
+    return this.openCursor(group, () => this.native.readChanges(group, query));
+  }
+
+  private openCursor(
+    group: number,
+    open: () => Binding.NativeShardCursor | null,
+  ): NativeShardCursor | null {
+    const cursor = callNative(open);
     if (cursor === null) return null;
     const next = (bytes: number) =>
       readNativePage(() => this.native.nextPage(group, cursor, bytes));
-    return { end: cursor.end, keys: cursor.keys, next, close: () => cursor.close() };
+    const { end, keys, changes, isDelta, isUnchanged } = cursor;
+    return { end, keys, changes, isDelta, isUnchanged, next, close: () => cursor.close() };
   }
 
   shardState(group: number): NativeShardState | null {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, CopyBatch, ExpiryBatch, ExpiryLimits, HandoffSize, HookEventQuery, HookEvents,
-    IdempotencyLookup, KeyBounds, ListPage, ListQuery, NonBlockingScan, Origin, OwnedRecords,
-    ReadMode, Record, SelectedKeys, Selection, Snapshot, TrackedRecord,
+    Answer, ChangeQuery, CopyBatch, ExpiryBatch, ExpiryLimits, Extent, HandoffSize, HookEventQuery,
+    HookEvents, IdempotencyLookup, KeyBounds, ListPage, ListQuery, NonBlockingScan, Origin,
+    OwnedRecords, ReadMode, Record, SelectedKeys, Selection, Snapshot, TrackedRecord,
 };
 
 use crate::api::engine::Engine;
@@ -209,6 +209,12 @@ impl Engine {
     #[must_use]
     pub fn records(&self, group: u32, from: u32, now_ms: u64) -> Option<OwnedRecords> {
         Some(self.shard(group, |shard| shard.records(from, now_ms))??.1)
+    }
+
+    /// Scans a range for a restore point; see [`raft_kv_state::Shard::mark_and_scan`].
+    #[must_use]
+    pub fn mark_and_scan(&self, group: u32, query: &ChangeQuery) -> Option<(OwnedRecords, Extent)> {
+        self.shard(group, |shard| shard.mark_and_scan(query))?
     }
 
     /// Reads records in key order; see [`raft_kv_state::Shard::list`].

@@ -28,9 +28,9 @@ use checksums::Checksums;
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, CopyBatch, ENTRY_FORMAT, Effect, EntryError, ExpiryBatch, ExpiryLimits, HandoffSize,
-    HookEventQuery, HookEvents, IdempotencyLookup, ListPage, ListQuery, Origin, OwnedRecords,
-    Shard, Snapshot, SnapshotLoader, Unreadable,
+    Answer, ChangeQuery, CopyBatch, ENTRY_FORMAT, Effect, EntryError, ExpiryBatch, ExpiryLimits,
+    Extent, HandoffSize, HookEventQuery, HookEvents, IdempotencyLookup, ListPage, ListQuery,
+    Origin, OwnedRecords, Shard, Snapshot, SnapshotLoader, Unreadable,
 };
 use shrinking::ShrinkDetector;
 
@@ -217,7 +217,8 @@ impl NativeShard {
         // Feed memory above the minimum comes from a fixed node-wide budget.
         let feed = self.feed.bytes().min(FEED_BYTES_MIN);
         let ids = state.shard.id_usage().bytes;
-        let overhead = GROUP_BYTES + feed + state.shard.index_bytes() + ids;
+        let marks = state.shard.mark_bytes();
+        let overhead = GROUP_BYTES + feed + state.shard.index_bytes() + ids + marks;
         let before = self.overhead.swap(overhead, Ordering::Relaxed);
         self.memory.overhead_changed(before, overhead);
         self.shrinking.changed(state.shard.weight() + ids);
@@ -305,6 +306,7 @@ impl NativeShard {
             return Ok(false);
         }
         replay(&mut reloaded, state.applied)?;
+        reloaded.inherit_marks(&mut state.shard);
         let former = std::mem::replace(&mut state.shard, reloaded);
         self.feed.detach_from_table(self.memory.feed_share());
         self.publish_state(&mut state);
@@ -363,6 +365,11 @@ impl NativeShard {
     pub(crate) fn records(&self, from: u32, now_ms: u64) -> Option<(u64, OwnedRecords)> {
         let state = self.state.lock();
         Some((state.applied, state.shard.owned(from, now_ms)?))
+    }
+
+    /// See [`Shard::mark_and_scan`].
+    pub(crate) fn mark_and_scan(&self, query: &ChangeQuery) -> Option<(OwnedRecords, Extent)> {
+        self.state.lock().shard.mark_and_scan(query)
     }
 
     /// The applied index and a view of the state at it, which can be read without the lock.

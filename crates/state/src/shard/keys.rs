@@ -28,6 +28,7 @@ impl Shard {
         let record = self.table.remove(hash, key)?;
         self.changes += 1;
         self.track_deleted(&record);
+        self.track_marked(&record);
         self.sweep_index();
         if !self.is_copied(hash) {
             return Some(record);

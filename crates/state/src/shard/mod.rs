@@ -11,6 +11,7 @@ mod ids;
 mod intents;
 mod keys;
 mod listing;
+mod marks;
 mod mutations;
 mod owned;
 mod parking;
@@ -36,6 +37,7 @@ use crate::tally::Tally;
 
 pub(crate) use hook_queue::HookQueue;
 pub(crate) use intents::Intents;
+use marks::Marks;
 use mutations::MutationApplier;
 
 pub use apply_result::{Answer, ApplyResult, Effect, KeyChange, Rejection, Reply};
@@ -44,6 +46,7 @@ pub use expiry::{ExpiryBatch, ExpiryLimits};
 pub use hook_query::{HookEventQuery, HookEvents};
 pub(crate) use hook_queue::HookCursor;
 pub use listing::{ListPage, ListQuery};
+pub use marks::{ChangeQuery, Extent};
 pub use owned::OwnedRecords;
 pub use parking::Parked;
 pub(crate) use parking::Parking;
@@ -56,6 +59,7 @@ pub(crate) use {
     expiry::{EXPIRY_BATCH_KEYS, EXPIRY_BATCH_VALUE_BYTES},
     keys::TOMBSTONES_MAX,
     listing::LIST_SKIPPED_KEYS_MAX,
+    marks::DELETIONS_MIN,
     parking::{PARKED_BYTES_MAX, PARKED_COMMANDS_MAX, PARKED_TIME_MS_MAX},
     read_ahead::PRELOAD_KEYS_MAX,
 };
@@ -89,6 +93,8 @@ pub struct Shard {
     pub(crate) damage: DamageFlag,
     /// `None` if the next snapshot must be a full one.
     pub(crate) dirty: Option<DirtyKeys>,
+    /// `None` until a restore point reads this replica.
+    pub(crate) marks: Option<Box<Marks>>,
     pub(crate) lower_layer_weight: u64,
 }
 
@@ -118,6 +124,7 @@ impl Shard {
             load: 0.0,
             damage: DamageFlag::default(),
             dirty: None,
+            marks: None,
             lower_layer_weight: 0,
         }
     }

@@ -2,7 +2,7 @@
 
 use raft_kv_routing::HashRange;
 
-use crate::table::{DamageFlag, Record, Scan, Unreadable};
+use crate::table::{DamageFlag, Record, Scan, Unreadable, overlay};
 
 use super::Shard;
 
@@ -13,20 +13,60 @@ pub struct OwnedRecords {
     pub end: u32,
     /// The total number of owned keys.
     pub keys: u64,
-    scan: Scan,
-    damage: DamageFlag,
+    /// The shard's change counter.
+    pub changes: u64,
+    pub(super) scan: Scan,
+    /// The tombstones to merge in. A record replaces the tombstone of its key.
+    pub(super) deleted: Option<Scan>,
+    pub(super) damage: DamageFlag,
 }
 
 impl OwnedRecords {
     /// Passes records to `take` until it returns `true` or the scan budget for a page of `bytes` is
-    /// spent. Returns the hash to resume from, or `None` at the end.
+    /// spent. With tombstones, `bytes` alone ends a page. Returns the hash to resume from, or
+    /// `None` at the end.
     pub fn page(
         &mut self,
         bytes: usize,
         take: impl FnMut(Record) -> bool,
     ) -> Result<Option<u32>, Unreadable> {
-        self.damage.check(self.scan.page(bytes, take))
+        let next = match &mut self.deleted {
+            None => self.scan.page(bytes, take),
+            Some(deleted) => merged_page(&mut self.scan, deleted, bytes, take),
+        };
+        self.damage.check(next)
     }
+}
+
+/// Reads records and tombstones up to the hash at which either has filled a page.
+fn merged_page(
+    scan: &mut Scan,
+    deleted: &mut Scan,
+    bytes: usize,
+    mut take: impl FnMut(Record) -> bool,
+) -> Option<u32> {
+    let is_full = |sum: &mut usize, record: &Record| {
+        *sum += size_of::<Record>() + record.key.len() + record.value.length();
+        *sum >= bytes
+    };
+    let (mut records, mut sums) = (Vec::new(), (0, 0));
+    let until = deleted.clone().page(bytes, |it| is_full(&mut sums.0, &it));
+    let next = scan.page_below(until.unwrap_or(u32::MAX), bytes, |record| {
+        let is_last = is_full(&mut sums.1, &record);
+        records.push((record, false));
+        is_last
+    });
+    let next = [next, until].into_iter().flatten().min();
+    let mut tombstones = Vec::new();
+    let is_within = |it: &&Record| next.is_none_or(|next| it.hash.hash < next);
+    while let Some(tombstone) = deleted.current().filter(is_within) {
+        tombstones.push(tombstone.clone());
+        deleted.pass();
+    }
+    for record in overlay(tombstones, records.into_iter()) {
+        take(record);
+    }
+    next
 }
 
 impl Shard {
@@ -37,7 +77,9 @@ impl Shard {
         Some(OwnedRecords {
             end: self.range.filter(|own| own.contains(from))?.end(),
             keys: self.tally().keys,
+            changes: self.changes,
             scan: self.records(from, now_ms),
+            deleted: None,
             damage: self.damage.clone(),
         })
     }

@@ -85,6 +85,8 @@ impl Shard {
         self.range = HashRange::new(start, transfer.range.end()).ok();
         self.changes = self.changes.max(certificate.changes);
         self.dirty = None;
+        // The keys have another shard's versions, even if they were here before.
+        self.marks = None;
         self.tombstones = Table::default();
         self.status = Status::Serving;
         if is_enabled(Guard::Results) {

@@ -110,8 +110,14 @@ impl Scan {
     /// Passes records to `take` until it returns `true`, or the work exceeds `bytes` by
     /// `PAGE_SCAN_BYTES`. A page may therefore be empty. Records with the same hash stay in one
     /// page. Returns the hash to resume from, or `None` at the end.
-    pub(crate) fn page(
+    pub(crate) fn page(&mut self, bytes: usize, take: impl FnMut(Record) -> bool) -> Option<u32> {
+        self.page_below(u32::MAX, bytes, take)
+    }
+
+    /// Like [`Self::page`], but also stops before the hash `until`.
+    pub(crate) fn page_below(
         &mut self,
+        until: u32,
         bytes: usize,
         mut take: impl FnMut(Record) -> bool,
     ) -> Option<u32> {
@@ -124,7 +130,7 @@ impl Scan {
                 break;
             }
             let should_stop = self.cost >= budget || (is_full && self.may_match_next());
-            if should_stop && hash > last {
+            if hash >= until || (should_stop && hash > last) {
                 return Some(hash);
             }
             last = last.max(hash);

@@ -16,6 +16,7 @@ mod incremental_snapshots;
 mod large_shards;
 mod legacy;
 mod listing;
+mod marks;
 mod model;
 mod ordered_keys;
 mod pages;
