@@ -138,6 +138,18 @@ describe.each([
     await checkKeyspaces(node);
     if (hasParts) await checkParts(node);
   });
+
+  it("returns to its backup exactly", async () => {
+    const node = await openNode(QUICK);
+    for (const name of KEYSPACES) await node.kv.openKeyspace(name, values, null, { maxShards: 1 });
+    const backup = join(unpack(), "backup");
+    const restore = () => node.fleet.admin.restore(backup, { keyspaces: KEYSPACES, exact: true });
+    await restore();
+    for (const name of KEYSPACES) await node.kv.command(name, "newer", { set: 1 });
+    const { keyspaces } = await restore();
+    expect(keyspaces).toMatchObject(KEYSPACES.map(() => ({ placed: 0, deleted: 1 })));
+    await checkKeyspaces(node);
+  });
 });
 
 it.runIf(process.env.RAFT_KV_TEST_LONG)(

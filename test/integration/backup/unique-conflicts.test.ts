@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { describe, expect, it, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
+import { KeyspaceSides } from "../../../ts/admin/backup-file/keyspace-sides.ts";
 import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
 import { defineModel, openStore } from "../../../ts/index.ts";
 import { remoteOf } from "../admin/support/requests.ts";
@@ -106,6 +107,8 @@ describe.each([
 it("frees the terms of the keys that an exact restore deletes, also over HTTP", async () => {
   const { node, store, directory, content, saved, reassign } = await savedAccounts(20);
   await reassign((at) => at ^ 1);
+  // The terms are compared in several passes.
+  using _ = vi.spyOn(KeyspaceSides.prototype, "savedKeysMax").mockResolvedValue(4_000_000);
   await store.delete(["a", 4]);
   await store.set(["a", "successor"], { email: 5 });
   const options = { exact: true, keyspaces: ["accounts"] };

@@ -4,6 +4,8 @@ import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import type { BackupView, RaftKVNode } from "../../../ts/index.ts";
+import { restore } from "../../../ts/tools/cli/commands/restore.ts";
+import { Connection } from "../../../ts/tools/cli/connection.ts";
 import { ProgressBar } from "../../../ts/tools/cli/progress.ts";
 import { Screen } from "../../../ts/tools/cli/screen.ts";
 import { startCluster, waitForActiveNodes } from "../node/support/cluster.ts";
@@ -93,6 +95,45 @@ test("a backup is written, checked, and restored elsewhere", async () => {
   writeFileSync(join(directory, "backup.json"), "{}");
   const empty = await to.run("restore", directory, "--yes");
   expect([empty.code, empty.errors]).toEqual([1, expect.stringContaining("backup.json")]);
+});
+
+test("a mistake is counted, confirmed and undone within a prefix", async () => {
+  const directory = join(scratchDirectory(), "backup");
+  const { node, environment, run } = await openNode();
+  const set = (key: string[], value: number) => node.kv.command("kv", key, { set: value });
+  await set(["acme", "a"], 1);
+  await node.fleet.admin.backup(directory);
+  for (const tenant of ["acme", "other"]) for (const id of "abc") await set([tenant, id], 2);
+  const exact = (...args: string[]) => run("restore", directory, "--exact", ...args);
+
+  const dry = await exact("--prefix", '["acme"]', "--dry-run", "--time", "now");
+  expect(dry.output).toMatch(/^kv +1 +1 +1 +0 +2$/m);
+  expect(dry.output).toContain("would write 1 key and delete 2 keys. Nothing was changed");
+  expect((await exact("--prefix", "acme", "--dry-run")).output).toContain("For array keys");
+  for (const [option, word, problem] of [
+    ["--prefix", "[acme]", "looks like JSON"],
+    ["--prefix", "", "empty"],
+    ["--time", "2026-11-25 14:30", "no time zone"],
+  ] as const) {
+    const { code, errors } = await exact(option, word, "--yes");
+    expect([code, errors]).toEqual([2, expect.stringContaining(problem)]);
+  }
+  expect((await exact("--time", "2 days ago", "--yes")).errors).toContain("NOT_FOUND");
+  const copied = await run("restore", directory, "--as", "before", "--yes");
+  expect(copied.output).toMatch(/^before +1 +1 /m);
+  expect((await run("get", "before", '["acme","a"]')).output).toBe("1\n");
+
+  const [host, port] = environment.RAFT_KV_CONNECT.split(":") as [string, string];
+  const server = new Connection({ host, port: Number(port), token: TOKEN, tls: undefined });
+  const screen = new Screen({ write: () => true } as unknown as NodeJS.WriteStream, {});
+  const confirm = vi.fn(async (_question: string) => undefined);
+  const given = { positionals: [directory], options: { exact: true, prefix: '["acme"]' } };
+  await restore.run({ ...given, json: false, server, screen, errors: screen, confirm });
+  expect(confirm.mock.calls.join()).toContain(
+    'writing 1 key and deleting 2 keys with the prefix ["acme"] in kv?',
+  );
+  expect(await node.kv.query("kv", ["acme", "a"], "get")).toBe(1);
+  expect(await node.kv.query("kv", ["other", "c"], "get")).toBe(2);
 });
 
 test("all output about a backup mentions its lost shard", async () => {

@@ -19,9 +19,9 @@ export function digestOf(content: string | Uint8Array): Digest {
  * Divides all digests into as many parts as `count` members need to fit in one set each. Returns a
  * test for each part.
  */
-export function partsFor(count: number, membersMax = DIGESTS_MAX): ((digest: Digest) => boolean)[] {
+export function partsFor(count: number): ((digest: Digest) => boolean)[] {
   // The margin covers the parts' random sizes.
-  const parts = Math.max(1, Math.ceil(count / (0.99 * membersMax)));
+  const parts = Math.max(1, Math.ceil(count / (0.99 * DIGESTS_MAX)));
   const partOf = (digest: Digest) => digest.readUInt32LE(4 * WORDS) % parts;
   return Array.from({ length: parts }, (_, part) => (digest) => partOf(digest) === part);
 }

@@ -39,14 +39,16 @@ export class KeyspaceSides {
   private readonly source: BackupSource;
   private readonly lost: BackupKeyspace["ranges"];
   /** All passes must agree on which entries have expired. */
-  private readonly now = Date.now();
+  private readonly now: number;
 
   constructor(
     backup: OpenedBackup,
     saved: BackupKeyspace,
     source: BackupSource,
     options: RestoreOptions,
+    now: number = Date.now(),
   ) {
+    this.now = now;
     this.backup = backup;
     this.saved = saved;
     this.source = source;

@@ -167,6 +167,8 @@ export interface TargetKeyspace extends Registration {
   readonly canHold: true;
   /** The built-in part that it belongs to. A node of 0.4.0 does not say. */
   readonly kind?: string | undefined;
+  /** The cluster's time, by which entries expire. A node of 0.4.0 does not say. */
+  readonly now?: number;
   /** The unique indexes that writes are checked against. */
   readonly uniqueIndexes?: readonly IndexDefinition[];
 }

@@ -50,8 +50,8 @@ export async function restoreOpened(
       options,
     );
     const restores = saved.map((keyspace) => {
-      const sides = new KeyspaceSides(backup, keyspace, target.source, options);
-      const into = registered.find(({ name }) => name === sides.name);
+      const into = registered.find(({ name }) => name === (options.as ?? keyspace.name));
+      const sides = new KeyspaceSides(backup, keyspace, target.source, options, into?.now);
       return new KeyspaceRestore(sides, target, into);
     });
     const run = (step: Step, list: readonly KeyspaceRestore[]) => runStep(step, list, options);

@@ -67,6 +67,10 @@ export function checkRestoreOptions(options: unknown): RestoreSettings {
       throw invalidInput(`${name} must be true or false`);
   if (exact && overwrite === false)
     throw invalidInput("an exact restore overwrites keys: omit overwrite");
+  // A missing variable must not turn one tenant's restore, or a copy, into a restore of everything.
+  for (const name of ["prefix", "as"] as const)
+    if (name in (options as object) && (options as RestoreOptions)[name] === undefined)
+      throw invalidInput(`${name} is undefined: give it a value, or omit the option`);
   if (as !== undefined) checkKeyspaceName(as);
   return {
     ...common,
@@ -77,7 +81,6 @@ export function checkRestoreOptions(options: unknown): RestoreSettings {
   };
 }
 
-/** An empty prefix is more likely a missing variable than a wish to restore every tenant. */
 function checkPrefix(prefix: unknown): KeyPrefix {
   if (typeof prefix !== "string" && !Array.isArray(prefix) && !isUint8Array(prefix))
     throw invalidInput("prefix must be an array, a string or a Uint8Array");

@@ -147,8 +147,9 @@ export class ClusterTarget implements RestoreTarget {
     const uniqueIndexes = indexesOf({ settings }).indexes.filter(
       ({ unique, stage }) => unique && stage !== "building",
     );
+    const now = this.ports.schedules.now();
     const module = { ...(needsMarks && { needsMarks }), kind: settings.builtIn?.kind };
-    return { name, number, needsCheck, canHold: true, ...module, uniqueIndexes };
+    return { name, number, needsCheck, canHold: true, ...module, uniqueIndexes, now };
   }
 
   check(

@@ -85,8 +85,11 @@ function settingsOf(options: Invocation["options"]): RestoreSettings {
   const { overwrite, exact, prefix, as, time, "dry-run": dryRun } = options;
   const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
   try {
-    const parsed = typeof prefix === "string" ? (parsePrefix(prefix) ?? "") : undefined;
-    return checkRestoreOptions({ keyspaces, overwrite, exact, dryRun, prefix: parsed, as, time });
+    return checkRestoreOptions({
+      ...{ keyspaces, overwrite, exact, dryRun, time },
+      ...(typeof prefix === "string" && { prefix: parsePrefix(prefix) ?? "" }),
+      ...(as !== undefined && { as }),
+    });
   } catch (error) {
     throw new UsageError(messageOf(error));
   }
