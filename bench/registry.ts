@@ -32,6 +32,7 @@ import {
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
 import { resting } from "./workloads/resting.ts";
+import { restores } from "./workloads/restores.ts";
 import { rolling } from "./workloads/rolling.ts";
 import { sellOut } from "./workloads/sell-out.ts";
 import { sessions } from "./workloads/sessions.ts";
@@ -65,7 +66,7 @@ export const WORKLOADS: readonly Workload[] = [
     waiting,
   ],
   ...[cluster, failover, rolling, outage, bursts],
-  ...[client, overload, largeAnswers, backups, importing, idle, idleMembers, idleQueues],
+  ...[client, overload, largeAnswers, backups, restores, importing, idle, idleMembers, idleQueues],
   ...[transactions, sellOut, setMany],
 ];
 

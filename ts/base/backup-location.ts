@@ -58,6 +58,11 @@ export function checkLocalPath(what: string, path: string, advice: string): void
   throw invalid(`${what} must be a local path, not a URL (${scheme}:). ${advice}. ${LOCAL_ADVICE}`);
 }
 
+/** Whether a path looks like a URL. */
+export function isUrl(path: string): boolean {
+  return schemeOf(path) !== undefined;
+}
+
 function schemeOf(location: string): string | undefined {
   const [, other, s3, arn] = URL_START.exec(location) ?? [];
   return (other ?? s3 ?? arn)?.toLowerCase();

@@ -7,7 +7,7 @@ import { MANIFEST_FILE } from "./format.ts";
 import type { BackupStorage } from "./storage/storage.ts";
 
 /** Time for removing a failed backup, which must not delay the error for long. */
-const CLEANUP_MS_MAX = 10_000;
+const CLEANUP_MS_MAX = 5_000;
 /** The files of a backup that is running, or whose process was killed. */
 const UNPUBLISHED_FILE = /^\d+-[\w.-]+\.[\da-f]{12}\.entries$/;
 
@@ -65,7 +65,11 @@ export class ObjectDestination implements Destination {
       }
       // A manifest whose reply was lost may exist, so its files must stay.
       const advice = "The backup may be complete all the same: verify it";
-      throw new RaftKVError(code, `${message}. ${advice}`, { cause: error, action, outcome });
+      throw new RaftKVError(code, `${message}. ${advice}`, {
+        cause: error,
+        action,
+        outcome: "unknown",
+      });
     }
   }
 

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
+import type { S3Client } from "@aws-sdk/client-s3";
 import { freeAddresses } from "../../../../ts/tools/testing/cluster/ports.ts";
 
 export const ACCESS_KEY = "test-access-key";
@@ -46,6 +46,8 @@ export interface Minio {
 
 /** Starts a server without its update check and its console. */
 export async function startMinio(): Promise<Minio> {
+  // Loaded late, because the benchmark imports this file for one of its workloads.
+  const sdk = await import("@aws-sdk/client-s3");
   const [address] = (await freeAddresses(1)) as [string];
   const endpoint = `http://${address}`;
   const home = mkdtempSync(join(tmpdir(), "raft-kv-minio-"));
@@ -64,7 +66,12 @@ export async function startMinio(): Promise<Minio> {
   const kill = () => void server.kill("SIGKILL");
   process.on("exit", kill);
   const credentials = { accessKeyId: ACCESS_KEY, secretAccessKey: SECRET_KEY };
-  const client = new S3Client({ endpoint, credentials, region: "us-east-1", forcePathStyle: true });
+  const client = new sdk.S3Client({
+    endpoint,
+    credentials,
+    region: "us-east-1",
+    forcePathStyle: true,
+  });
   const stop = async () => {
     process.off("exit", kill);
     client.destroy();
@@ -88,7 +95,7 @@ export async function startMinio(): Promise<Minio> {
   let buckets = 0;
   const newBucket = async () => {
     const Bucket = `bucket-${++buckets}`;
-    await client.send(new CreateBucketCommand({ Bucket }));
+    await client.send(new sdk.CreateBucketCommand({ Bucket }));
     return Bucket;
   };
   return { endpoint, environment: s3Environment(endpoint), client, newBucket, stop };

@@ -1,6 +1,7 @@
 /** Loads and configures the AWS SDK, an optional peer dependency. */
 import type { S3Client, S3ClientConfig } from "@aws-sdk/client-s3";
 import { RaftKVError } from "../../../base/errors.ts";
+import { backupFailed } from "../format.ts";
 
 /** A connection that is silent for this long is dropped. The SDK makes three attempts. */
 const SILENCE_MS_MAX = 10_000;
@@ -58,13 +59,13 @@ function originOf(endpoint: string): string {
 }
 
 async function loadSdk(): Promise<Sdk> {
-  const [s3, storage] = await Promise.all([
-    import("@aws-sdk/client-s3"),
-    import("@aws-sdk/lib-storage"),
-  ]).catch((error: NodeJS.ErrnoException) => {
-    if (!error.code?.endsWith("MODULE_NOT_FOUND")) throw error;
-    return [];
-  });
+  const ifMissing = (error: NodeJS.ErrnoException): undefined => {
+    if (!error.code?.endsWith("MODULE_NOT_FOUND"))
+      throw backupFailed("the AWS SDK cannot be loaded", error);
+  };
+  // In this form, bundlers accept that the packages may be missing.
+  const s3 = await import(/* webpackIgnore: true */ "@aws-sdk/client-s3").catch(ifMissing);
+  const storage = await import(/* webpackIgnore: true */ "@aws-sdk/lib-storage").catch(ifMissing);
   // Much older versions would silently drop the condition of a write.
   if (s3?.ChecksumType !== undefined && storage !== undefined)
     return { ...s3, Upload: storage.Upload };

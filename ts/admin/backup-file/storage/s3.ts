@@ -15,6 +15,8 @@ const PART_BYTES = 16 * 1024 * 1024;
 const PARTS_IN_FLIGHT_MAX = 2;
 /** Objects are read in ranges, so that no connection waits for a slow consumer. */
 const RANGE_BYTES = 4 * 1024 * 1024;
+/** The first range reveals the size. It is short, so that a small object has a short deadline. */
+const FIRST_RANGE_BYTES = 256 * 1024;
 /** Objects are removed one by one, because stores disagree on the checksum of a batch. */
 const REMOVALS_IN_FLIGHT_MAX = 16;
 /** Time for a request with all its attempts, plus its bytes at the slowest accepted rate. */
@@ -194,7 +196,8 @@ export class S3Storage implements BackupStorage {
     etag: string | undefined,
     signal: AbortSignal | undefined,
   ): Promise<Slice> {
-    const range = { Range: `bytes=${at}-${at + RANGE_BYTES - 1}`, IfMatch: etag };
+    const wanted = at === 0 ? FIRST_RANGE_BYTES : RANGE_BYTES;
+    const range = { Range: `bytes=${at}-${at + wanted - 1}`, IfMatch: etag };
     const command = new this.sdk.GetObjectCommand({ ...this.address(name), ...range });
     let bytes: Uint8Array = new Uint8Array();
     // Within this step, the SDK also retries a connection that breaks in the middle of the body.
@@ -202,15 +205,15 @@ export class S3Storage implements BackupStorage {
       (next) => async (input) => {
         const result = await next(input);
         const { Body, ContentLength = Infinity } = result.output as GetObjectCommandOutput;
-        if (ContentLength <= RANGE_BYTES) bytes = (await Body?.transformToByteArray()) ?? bytes;
+        if (ContentLength <= wanted) bytes = (await Body?.transformToByteArray()) ?? bytes;
         return result;
       },
       { step: "deserialize", priority: "high" },
     );
     const send = (how: object) => this.client.send(command, how);
-    const { ContentRange, ContentLength, ETag } = await this.request(send, signal, RANGE_BYTES);
+    const { ContentRange, ContentLength, ETag } = await this.request(send, signal, wanted);
     const size = Number(ContentRange?.split("/")[1] ?? ContentLength);
-    if (bytes.length !== Math.min(RANGE_BYTES, size - at)) throw unexpectedAnswer("WrongRange");
+    if (bytes.length !== Math.min(wanted, size - at)) throw unexpectedAnswer("WrongRange");
     return { bytes, size, etag: ETag };
   }
 

@@ -3,6 +3,7 @@ import { selectKeyspaces, toBackupError } from "../../../admin/backup-file/commo
 import type { SourceKeyspace } from "../../../admin/backup-file/ports.ts";
 import { STORE_NAME } from "../../../admin/import-export/destination.ts";
 import { exportLines } from "../../../admin/import-export/export.ts";
+import { checkLocalPath } from "../../../base/backup-location.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
 import { bytes, pluralize } from "../format.ts";
 import { openOutput } from "../output.ts";
@@ -23,6 +24,7 @@ export const exportData: CliCommand = {
     overwrite: { type: "boolean", help: "replace FILE if it exists" },
   },
   async run({ server, screen, errors, json, positionals: [path = "-"], options }) {
+    checkLocalPath("FILE", path, "Pipe the output to a program that uploads it, or use backup");
     const file = path === "/dev/stdout" ? "-" : path;
     const name = String(options.keyspace ?? STORE_NAME);
     if (name === "") throw new UsageError("--keyspace is empty: give it a name");

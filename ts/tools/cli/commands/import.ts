@@ -11,6 +11,7 @@ import { JsonLinesSource } from "../../../admin/import-export/json-lines.ts";
 import { RedisSource } from "../../../admin/import-export/redis.ts";
 import { parseRedisUrl, RedisConnection } from "../../../admin/import-export/redis-connection.ts";
 import { databasesWithKeys } from "../../../admin/import-export/redis-server.ts";
+import { checkLocalPath } from "../../../base/backup-location.ts";
 import { readVariable } from "../../../base/environment.ts";
 import { type CliCommand, EXIT, type Invocation, UsageError } from "../command.ts";
 import { count, pluralize } from "../format.ts";
@@ -65,6 +66,7 @@ function checkUsage({ positionals: [file], options }: Invocation): void {
   }
   if (file !== undefined && /^rediss?:/i.test(file))
     throw new UsageError("a Redis URL belongs after --from-redis");
+  checkLocalPath("FILE", file ?? "", "Pipe a download into this command, or use restore");
   if (options["from-redis"] !== undefined) {
     if (file !== undefined) throw new UsageError("give either FILE or --from-redis, not both");
   } else if ((options.match ?? options.integers) !== undefined) {

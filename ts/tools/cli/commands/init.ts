@@ -1,6 +1,7 @@
 /** `raft-kv init FOLDER`: scaffolds a runnable service from `examples/service/`. */
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join, resolve } from "node:path";
+import { checkLocalPath } from "../../../base/backup-location.ts";
 import { nearestName } from "../../../base/suggestions.ts";
 import { VERSION } from "../../../base/version.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
@@ -36,6 +37,7 @@ export const init: CliCommand = {
     javascript: { type: "boolean", help: "for Node.js before 22.18, which cannot run TypeScript" },
   },
   async run({ positionals: [folder = ""], options, json, screen }) {
+    checkLocalPath("FOLDER", folder, "Name a new or empty folder");
     const parts = partsOf(options.with);
     const language = options.javascript === true ? "javascript" : "typescript";
     const path = resolve(folder);

@@ -2,6 +2,7 @@
 import { writeFileSync } from "node:fs";
 import { PRIVATE_FILE } from "../../../admin/backup-file/permissions.ts";
 import type { Json } from "../../../admin/types.ts";
+import { checkLocalPath } from "../../../base/backup-location.ts";
 import { toPrintableJson } from "../../../base/escape.ts";
 import { type CliCommand, EXIT } from "../command.ts";
 import { CallFailed } from "../connection.ts";
@@ -15,6 +16,7 @@ export const sysdump: CliCommand = {
     "State, settings, statistics and recent log messages of all reachable nodes. Includes " +
     "node and keyspace names, but no keys, values, tokens or private keys.",
   async run({ server, screen, json, positionals: [file] }) {
+    checkLocalPath("FILE", file ?? "", "Without FILE, the dump goes to standard output");
     const dump = await server.call<Json>("sysdump");
     if (file === undefined) {
       screen.json(dump);
