@@ -35,8 +35,6 @@ export interface CallTrace {
 /** What tracing adds to, and reads from, a call's settings. */
 export interface TracedSettings {
   readonly trace?: { attempts: number } | undefined;
-  /** Recognizes an error that the caller turns into a result. */
-  readonly isFailedCheck?: ((error: unknown) => boolean) | undefined;
 }
 
 /** A tracing channel of calls. */
@@ -81,16 +79,15 @@ export class CallTraces {
     });
     return made.then(
       (value) => {
-        trace.outcome = "ok";
+        // A failed check resolves, and has set its own outcome.
+        trace.outcome ??= "ok";
         settled();
         return value;
       },
       (reason) => {
         trace.outcome = (reason instanceof RaftKVError && reason.outcome) || "not applied";
-        if (!call.isFailedCheck?.(reason)) {
-          trace.error = "argument" in trace ? reason : redactError(reason);
-          error.publish(trace);
-        }
+        trace.error = "argument" in trace ? reason : redactError(reason);
+        error.publish(trace);
         settled();
         throw reason;
       },

@@ -3,20 +3,23 @@ import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import type { MemberPlan } from "../../shard/protocol/transaction-messages.ts";
 import { type Duplicate, uniqueViolation } from "../../shard/protocol/unique-terms.ts";
-import { commandError } from "../call.ts";
 import { Admission } from "./admission.ts";
 import { BatchRefusals, type Expected, type Part, type Refused } from "./batch-refusals.ts";
 import type { Ticket } from "./call-order.ts";
 import { type Batched, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
-import { type Commit, Plan, type PlannedKey, refusalError } from "./plan.ts";
+import { type Commit, Plan, type PlannedKey, refusalOn } from "./plan.ts";
+import type { RefusalForecast } from "./refusal-forecast.ts";
 import type { Reservation } from "./reservation.ts";
 import type { TimeLimit } from "./time-limit.ts";
 
 /** Batches that a transaction loses through no fault of its own before it goes alone. */
 const LOST_BATCHES_MAX = 3;
-/** A batch with refusals needs a second attempt, and a third if an idempotency key is taken too. */
-const ATTEMPTS_MAX = 3;
+/**
+ * Unexpected refusals take a second attempt, a third if further shards refuse, and a fourth if an
+ * idempotency key is taken too.
+ */
+const ATTEMPTS_MAX = 4;
 /** Refusals that depend on each other across shards take a dry run each to find. */
 const DRY_RUNS_MAX = 8;
 /** Duplicates that depend on other refusals take an attempt each to find. */
@@ -36,7 +39,10 @@ export interface Committer {
     reservation?: Reservation,
   ): Promise<AttemptFailure | null>;
   reserve(keys: readonly PlannedKey[], limit: TimeLimit): Promise<Reservation | AttemptFailure>;
-  canWaitInOrder(keys: readonly PlannedKey[]): boolean;
+  canWaitInOrder(keys: readonly PlannedKey[], refusing: ReadonlySet<number>): boolean;
+  canGoFirst(keys: readonly PlannedKey[], group: number): boolean;
+  groupsOf(keys: readonly PlannedKey[]): Set<number>;
+  readonly forecast: RefusalForecast;
   rehearse(
     commit: Commit,
     limit: TimeLimit,
@@ -179,6 +185,7 @@ export class BatchMember implements Batched {
  */
 export class BatchCommit implements Commit {
   readonly members: BatchMember[] = [];
+  firstGroup: number | undefined;
   private readonly plan = new Plan();
   private readonly parts = new Map<PlannedKey, Part<BatchMember>[]>();
   private readonly tickets = new Set<Ticket>();
@@ -200,6 +207,10 @@ export class BatchCommit implements Commit {
     return this.members.length > 1 || suspects.size + duplicates.size > 0;
   }
 
+  get hasReads(): boolean {
+    return this.keys.some(({ read }) => read !== undefined);
+  }
+
   /** The merged state of a key. */
   find(key: PlannedKey): PlannedKey | undefined {
     return this.plan.find(key);
@@ -219,7 +230,7 @@ export class BatchCommit implements Commit {
     }
     this.members.push(member);
     const suspected = this.refusals.suspects.get(member);
-    for (const key of suspected === undefined ? member.keys : [suspected]) {
+    for (const key of suspected === undefined ? member.keys : keysOfSuspect(member, suspected)) {
       const merged = this.find(key) ?? this.plan.add(key.blank());
       const parts = this.parts.get(merged) ?? [];
       this.parts.set(merged, parts);
@@ -255,6 +266,10 @@ export class BatchCommit implements Commit {
     this.refusals.correctDuplicates(found);
   }
 
+  isRefused(): boolean {
+    return this.refusals.findUnanimous() !== undefined;
+  }
+
   recordIds(): void {
     this.distribute();
     const refused = this.refusals.find();
@@ -274,42 +289,82 @@ export class BatchCommit implements Commit {
     return true;
   }
 
-  /** Makes an attempt, repeats it if the shards disagree about refusals, and settles all members. */
-  async run(
+  /** Commits the batch, prepared for the refusals that are forecast, and settles all members. */
+  async run(committer: Committer, limit: TimeLimit, reservation?: Reservation): Promise<void> {
+    this.listsMembers ||= committer.canRefuseMembers;
+    const forecast = committer.forecast.groupsFor(this.keys);
+    if (forecast.size === 0 || !this.isShared || !this.listsMembers || !reservation?.isHeld)
+      return this.attempt(committer, limit, reservation);
+    const refusing = new Set([...committer.groupsOf(this.keys)].filter((it) => forecast.has(it)));
+    const batch = await this.anticipate(refusing, committer, limit, reservation);
+    await batch?.attempt(committer, limit, reservation);
+  }
+
+  /** Makes an attempt, and repeats it if the shards disagree about refusals. */
+  private async attempt(
     committer: Committer,
     limit: TimeLimit,
-    reservation?: Reservation,
+    reservation: Reservation | undefined,
     attempts = 1,
     corrections = 0,
   ): Promise<void> {
     if (this.members.length === 0) return;
-    this.listsMembers ||= committer.canRefuseMembers;
     let next: Reservation | AttemptFailure;
     try {
       const failure = await committer.attempt(this, limit, reservation);
+      if (failure === null) this.updateForecast(committer);
+      if (failure !== "outdated") return this.settle(failure);
+      for (const member of this.members) member.mayCommit = false;
+      if (this.endIfRefused(committer)) return;
       if (this.refusals.hasOtherDuplicates) corrections++;
       const isLast = attempts - corrections >= ATTEMPTS_MAX || corrections > DUPLICATE_ATTEMPTS_MAX;
-      if (failure !== "outdated" || isLast || !this.isMisjudged()) return this.settle(failure);
-      for (const member of this.members) member.mayCommit = false;
-      const unanimous = this.refusals.findUnanimous();
-      if (unanimous !== undefined) return this.refuse(unanimous);
+      if (isLast || !this.isMisjudged()) return this.settle(failure);
       next = await committer.reserve(Plan.of(this.members.flatMap(({ keys }) => keys)).keys, limit);
     } catch (error) {
       return this.fail(error);
     }
     if (typeof next === "string") return this.settle(next);
-    const rehearsed =
-      corrections === DUPLICATE_ATTEMPTS_MAX
-        ? this.cutAt(Math.max(1, this.refusals.firstSurprise()))
-        : await this.rehearse(committer, limit, next);
-    await rehearsed?.run(committer, limit, next, attempts + 1, corrections);
+    let batch: BatchCommit | undefined;
+    if (corrections === DUPLICATE_ATTEMPTS_MAX)
+      batch = this.cutAt(Math.max(1, this.refusals.firstSurprise()));
+    else if (attempts > 1) batch = await this.rehearse(committer, limit, next);
+    else batch = await this.anticipate(this.refusingGroups(committer), committer, limit, next);
+    await batch?.attempt(committer, limit, next, attempts + 1, corrections);
     next.release();
+  }
+
+  /**
+   * Returns the batch to commit on reserved keys if the `refusing` groups refuse some members, as
+   * `rehearse` does. A single such group needs no dry run, since the others can follow its choice.
+   */
+  private async anticipate(
+    refusing: ReadonlySet<number>,
+    committer: Committer,
+    limit: TimeLimit,
+    reservation: Reservation,
+  ): Promise<BatchCommit | undefined> {
+    const { suspects, duplicates } = this.refusals.next();
+    const [group, other] = refusing;
+    const hasTakenIds = [...suspects.values()].some(({ isId }) => isId);
+    try {
+      const isSimple = other === undefined && !this.hasReads && !hasTakenIds;
+      if (isSimple && (group === undefined || committer.canGoFirst(this.keys, group))) {
+        const batch = merge(this.members, { suspects: new Map(), duplicates });
+        batch.firstGroup = group;
+        return batch;
+      }
+    } catch (error) {
+      return void this.fail(error);
+    }
+    return this.rehearse(committer, limit, reservation, true);
   }
 
   /** Whether the round failed only on refusals that another round can take into account. */
   private isMisjudged(): boolean {
-    for (const [{ hasReads }, { part, merged, at }] of this.refusals.find())
-      if (hasReads) merged.blame(part.from + at);
+    // Such a refusal depends on drafts that the batch may not keep.
+    for (const [{ keys }, { part, merged, at }] of this.refusals.find())
+      if (part.key.read?.isWrite || keys.some(({ inherited }) => inherited !== undefined))
+        merged.blame(part.from + at);
     const isBlamed = this.keys.some(({ isOutdated, failures }) => isOutdated || failures);
     return !isBlamed && this.refusals.firstSurprise() >= 0;
   }
@@ -317,11 +372,13 @@ export class BatchCommit implements Commit {
   /**
    * Repeats dry runs on reserved keys until the shards agree about the refusals. Each corrects at
    * least the first surprise. Returns the batch to commit, or `undefined` if all members are settled.
+   * With `isHopeful`, it leaves the confirmation of independent refusals to the attempt.
    */
   private async rehearse(
     committer: Committer,
     limit: TimeLimit,
     reservation: Reservation,
+    isHopeful = false,
   ): Promise<BatchCommit | undefined> {
     let batch = merge(this.members, this.refusals.next());
     for (let runs = 1; batch.isShared; runs++) {
@@ -332,11 +389,42 @@ export class BatchCommit implements Commit {
         return void batch.fail(error);
       }
       const { members, refusals } = batch;
+      if (batch.endIfRefused(committer)) return undefined;
       if (!batch.isMisjudged()) return merge(members, refusals);
+      if (isHopeful && batch.hasIndependentRefusals(committer))
+        return merge(members, refusals.next());
       if (runs === DRY_RUNS_MAX) return batch.cutAt(Math.max(1, refusals.firstSurprise()));
       batch = merge(members, refusals.next());
     }
     return batch;
+  }
+
+  /** Whether no refusal can be due to a member that another shard refused. */
+  private hasIndependentRefusals(committer: Committer): boolean {
+    const keys = this.refusals.refusingKeys();
+    return !keys.some((key) => this.isHot(key)) || committer.groupsOf(keys).size === 1;
+  }
+
+  private isHot(key: PlannedKey): boolean {
+    return (this.parts.get(key)?.length ?? 0) > 1;
+  }
+
+  private refusingGroups(committer: Committer): Set<number> {
+    return committer.groupsOf(this.refusals.refusingKeys());
+  }
+
+  private updateForecast(committer: Committer): void {
+    const hotKeys = this.keys.filter((key) => this.isHot(key));
+    committer.forecast.record(hotKeys, this.refusingGroups(committer));
+  }
+
+  /** Settles all members if one shard has refused them all, and returns whether it has. */
+  private endIfRefused(committer: Committer): boolean {
+    const unanimous = this.refusals.findUnanimous();
+    if (unanimous === undefined) return false;
+    this.updateForecast(committer);
+    this.refuse(unanimous);
+    return true;
   }
 
   /** Returns a batch of the first members, and leaves the others to smaller batches. */
@@ -351,7 +439,8 @@ export class BatchCommit implements Commit {
   private refuse(refused: ReadonlyMap<BatchMember, Refused<BatchMember>>): void {
     for (const [member, { part, at, answer }] of refused) {
       part.key.thrownBy = at;
-      member.fail(refusalError(answer, part.key));
+      member.commit.refused = refusalOn(part.key, answer);
+      member.settle(null);
     }
   }
 
@@ -362,15 +451,15 @@ export class BatchCommit implements Commit {
       this.refuse(this.refusals.find());
       for (const member of this.members) {
         const gain = this.refusals.duplicates.get(member);
-        if (gain) member.fail(commandError(uniqueViolation(gain), { keyspace: gain.keyspace }));
+        if (gain)
+          member.commit.refused = { refusal: uniqueViolation(gain), keyspace: gain.keyspace };
       }
     }
     if (failure === null || !this.isShared)
       for (const member of this.members) member.settle(failure);
     else if (failure === "moved" || failure === "unavailable") this.divide(failure);
     // Without reads, nothing can be outdated: recovery has aborted the attempt.
-    else if (failure === "outdated")
-      this.regroup("regrouped", !this.keys.some(({ read }) => read !== undefined));
+    else if (failure === "outdated") this.regroup("regrouped", !this.hasReads);
     else this.regroup(failure, true);
   }
 
@@ -426,6 +515,12 @@ export class BatchCommit implements Commit {
         key.results = results.slice(from, from + key.operations.length);
     }
   }
+}
+
+/** The key that refused a member, and its reads, on which the refusal may depend. */
+function keysOfSuspect({ keys }: BatchMember, suspected: PlannedKey): PlannedKey[] {
+  const read = keys.filter((key) => key !== suspected && key.read !== undefined);
+  return [suspected, ...read.map((key) => Object.assign(key.blank(), { read: key.firstRead }))];
 }
 
 function append({ operations }: PlannedKey, part: Part<BatchMember>): void {
@@ -495,7 +590,9 @@ export class CommitBatches {
     try {
       // The previous batch still has its locks, on which parallel prepares would fail.
       const hasFailed = members.some(({ history }) => history.hasFailed);
-      if (hasFailed || !committer.canWaitInOrder(batch.keys))
+      const refusing = committer.forecast.groupsFor(batch.keys);
+      const rehearses = refusing.size > 0 && batch.hasReads;
+      if (hasFailed || rehearses || !committer.canWaitInOrder(batch.keys, refusing))
         reservation = await committer.reserve(batch.keys, limit);
     } catch (error) {
       return batch.fail(error);

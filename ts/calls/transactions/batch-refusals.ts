@@ -7,7 +7,7 @@ import type { PlannedKey } from "./plan.ts";
 /** A transaction in a batch. */
 interface Member {
   readonly keys: readonly PlannedKey[];
-  /** Whether it has drafts, which cannot be taken out of the batch. */
+  /** Whether it has drafts, which only the coordinator can take out of the batch. */
   readonly hasReads: boolean;
 }
 
@@ -120,11 +120,20 @@ export class BatchRefusals<M extends Member> implements Expected<M> {
     return found;
   }
 
-  /** Set if one shard refused every member. Each then failed on committed state, which is final. */
+  /**
+   * Set if one shard refused every member. Each then failed on committed state, which is final.
+   * Members with drafts need the commit, which validates their reads.
+   */
   findUnanimous(): Map<M, Refused<M>> | undefined {
+    if (this.members.some(({ hasReads }) => hasReads)) return undefined;
     return this.requests
       .map((keys) => this.find(keys))
       .find((it) => it.size === this.members.length);
+  }
+
+  /** The merged keys on which members were refused. A taken idempotency key is no sign of more. */
+  refusingKeys(): PlannedKey[] {
+    return [...this.parts.keys()].filter(({ results, isId }) => !isId && results.some(isRefusal));
   }
 
   /** The index of the first member with an unexpected outcome, or -1. Those before it are exact. */
@@ -141,7 +150,9 @@ export class BatchRefusals<M extends Member> implements Expected<M> {
   /** What the next round expects. */
   next(): Expected<M> {
     const refused = this.find();
-    const suspects = [...refused].filter(([member]) => !this.confined.has(member));
+    const suspects = [...refused].filter(
+      ([member]) => member.hasReads || !this.confined.has(member),
+    );
     const duplicates = [...(this.corrected ?? this.duplicates)];
     return {
       suspects: new Map(suspects.map(([member, { part }]) => [member, part.key])),

@@ -18,7 +18,15 @@ import { type CallTarget, CONVERTING_GROUP, callError, withOutcome } from "../ca
 import type { CommandSender } from "../write/commands.ts";
 import { CommitBatches, type Committer, type RetryCause } from "./batch-commit.ts";
 import type { AttemptFailure, TransactionMetrics } from "./metrics.ts";
-import { bytesOf, type Commit, inLockOrder, type PlannedKey, refusalError } from "./plan.ts";
+import {
+  bytesOf,
+  type Commit,
+  inLockOrder,
+  type PlannedKey,
+  refusalError,
+  refusalOn,
+} from "./plan.ts";
+import { RefusalForecast } from "./refusal-forecast.ts";
 import { Reservation } from "./reservation.ts";
 import { ReservedBatches } from "./reserved-batches.ts";
 import type { TransactionRouter } from "./router.ts";
@@ -58,6 +66,7 @@ const GUARD: Operation = [true, new Uint8Array(0)];
 export class Coordinator implements Committer {
   readonly commits: CommitBatches = new CommitBatches(this);
   readonly reservedBatches: ReservedBatches = new ReservedBatches(this);
+  readonly forecast: RefusalForecast = new RefusalForecast();
   readonly engine: NativeEngine;
   readonly client: CommandSender;
   private readonly context: CoordinatorContext;
@@ -111,9 +120,24 @@ export class Coordinator implements Committer {
     }
   }
 
-  /** Whether an attempt on the keys needs no parallel prepares, so that it can queue for them. */
-  canWaitInOrder(keys: readonly PlannedKey[]): boolean {
-    return (this.shardsOf(inLockOrder(keys))?.length ?? 0) <= 2;
+  /**
+   * Whether an attempt on the keys can queue for them: it needs no parallel prepares, and no group
+   * in `refusing` comes after another.
+   */
+  canWaitInOrder(keys: readonly PlannedKey[], refusing: ReadonlySet<number>): boolean {
+    const [, second, third] = this.shardsOf(inLockOrder(keys)) ?? [];
+    return second === undefined || (third === undefined && !refusing.has(second.group));
+  }
+
+  /** Whether an attempt on reserved keys can evaluate this group's operations before all others. */
+  canGoFirst(keys: readonly PlannedKey[], group: number): boolean {
+    const shards = this.shardsOf(inLockOrder(keys)) ?? [];
+    return withFirst(shards, group)[0]?.group === group;
+  }
+
+  /** The groups that own the keys according to the local routes. */
+  groupsOf(keys: readonly PlannedKey[]): Set<number> {
+    return new Set(keys.flatMap(({ route, hash }) => this.router.ownerOf(route, hash) ?? []));
   }
 
   /**
@@ -215,9 +239,14 @@ export class Coordinator implements Committer {
     let attempt: Attempt | undefined;
     try {
       limit.check();
-      const participants = this.shardsOf(inLockOrder(commit.keys), limit);
-      const homeShard = participants?.pop();
-      if (participants === null || homeShard === undefined) return "unavailable";
+      // Only reserved keys may be taken out of lock order.
+      const firstGroup = reservation?.isHeld ? commit.firstGroup : undefined;
+      const participants = withFirst(
+        this.shardsOf(inLockOrder(commit.keys), limit) ?? [],
+        firstGroup,
+      );
+      const homeShard = participants.pop();
+      if (homeShard === undefined) return "unavailable";
       attempt = new Attempt(this.client, homeShard.keys.at(-1) as PlannedKey, commit, reservation);
       const ids = participants.filter(({ keys }) => keys[0]?.isId);
       const others = participants.slice(0, participants.length - ids.length);
@@ -276,7 +305,9 @@ export class Coordinator implements Committer {
     limit: TimeLimit,
   ): Promise<AttemptFailure | null> {
     const isOrdered = shards.length <= 1 || attempt.reservation?.isHeld === false;
-    for (const wave of isOrdered ? shards.map((shard) => [shard]) : [shards]) {
+    const isStaggered = shards[0]?.group === attempt.commit.firstGroup;
+    const parallel = isStaggered ? [shards.slice(0, 1), shards.slice(1)] : [shards];
+    for (const wave of isOrdered ? shards.map((shard) => [shard]) : parallel) {
       const members = attempt.commit.membersOf?.(wave.map(({ keys }) => keys));
       const votes = wave.map((shard, at) => this.prepare(attempt, shard, members?.[at], isOrdered));
       const replies = await limit.wait(Promise.all(votes));
@@ -284,6 +315,7 @@ export class Coordinator implements Committer {
         reply.type === "done" ? [] : [this.failureOf(reply, (wave[at] as ShardKeys).keys)],
       );
       if (failures[0] !== undefined) return failures[0];
+      if (attempt.commit.isRefused?.()) return "outdated";
     }
     return null;
   }
@@ -397,7 +429,7 @@ export class Coordinator implements Committer {
         const [at = -1, operation] = reply.culprit ?? [];
         const key = keys[at];
         if (key !== undefined) key.thrownBy = operation;
-        throw refusalError(reply.answer, keys[0] as PlannedKey);
+        throw refusalError(refusalOn(keys[0] as PlannedKey, reply.answer));
       }
       case "rejected":
         throw new RaftKVError(reply.code, reply.message, {
@@ -466,6 +498,18 @@ class Attempt {
     if (reservation === undefined && !isShared) return message;
     return { ...message, isShared, ...reservation?.fieldFor(group, request) };
   }
+}
+
+/**
+ * Moves a group to the front of shards in lock order, unless it has to stay behind: idempotency keys
+ * need all other results, and the last shard decides, so none may be more durable than it.
+ */
+function withFirst(shards: ShardKeys[], group: number | undefined): ShardKeys[] {
+  const first = shards.find((shard) => shard.group === group);
+  if (first === undefined || first.keys[0]?.isId) return shards;
+  const others = shards.filter((shard) => shard !== first);
+  const rankOf = (shard: ShardKeys | undefined) => shard?.keys[0]?.keyspace.rank;
+  return rankOf(others.at(-1)) === rankOf(shards.at(-1)) ? [first, ...others] : shards;
 }
 
 function plansOf(keys: readonly PlannedKey[]): ReturnType<PlannedKey["toPlan"]>[] {

@@ -20,7 +20,7 @@ interface Owner {
   readonly batchClass: string;
 }
 
-type Slot = number | string;
+export type Slot = number | string;
 
 /** A transaction that waits for a batch. */
 export interface Batched {
@@ -188,7 +188,7 @@ export function inServingOrder<T extends Batched>(members: readonly T[]): T[] {
 }
 
 /** Keys that collide merely share a batch. */
-function slotOf({ route, hash }: PlannedKey, batchClass: string): Slot {
+export function slotOf({ route, hash }: PlannedKey, batchClass = ""): Slot {
   const slot = (hash ^ route) & 0x3fff_ffff;
   return batchClass === "" ? slot : `${batchClass} ${slot}`;
 }

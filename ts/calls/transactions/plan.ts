@@ -39,11 +39,23 @@ export interface PlannedKeyspace {
   readonly generatesCalls?: boolean | undefined;
 }
 
+/** Why a transaction failed on a shard. */
+export interface KeyspaceRefusal {
+  readonly refusal: Refusal;
+  readonly keyspace: string;
+}
+
 /** What an attempt commits. */
 export interface Commit {
   readonly keys: readonly PlannedKey[];
   /** Whether it combines several transactions. */
   readonly isShared?: boolean;
+  /** Set if its batch has ended without it. The refusal is final, and its reads were current. */
+  refused?: KeyspaceRefusal;
+  /** The group to prepare before all others, because it is expected to refuse transactions. */
+  readonly firstGroup?: number | undefined;
+  /** Whether the results so far refuse all its transactions for good. */
+  isRefused?(): boolean;
   /** Lists its transactions for requests that are sent together, each given by its keys. */
   membersOf?(requests: readonly (readonly PlannedKey[])[]): MemberPlan[][] | undefined;
   /** As in a request with `members`. */
@@ -123,12 +135,17 @@ export class PlannedKey {
     else this.failures = (this.failures ?? new Set<number>()).add(operation);
   }
 
+  /** The state in which the transaction found the key. */
+  get firstRead(): DraftReply | undefined {
+    const { read, inherited } = this;
+    if (inherited !== undefined) return inherited;
+    return read?.base === undefined ? read : { ...read, draft: read.base, isWrite: false };
+  }
+
   /** Returns to the key as it was first read. */
   discardChanges(): void {
-    const { read, inherited } = this;
     this.operations = [];
-    if (inherited !== undefined) this.read = inherited;
-    else if (read?.base !== undefined) this.read = { ...read, draft: read.base, isWrite: false };
+    this.read = this.firstRead;
   }
 
   toPlan(operations: readonly Operation[] = this.operations): KeyPlan {
@@ -197,18 +214,22 @@ export function planKey(
   throw new RaftKVError("NO_LEADER", message, { keyspace: keyspace.name, outcome: "not applied" });
 }
 
-/** The order in which all coordinators lock keys. The last key is the home key. */
+/** The order in which all coordinators lock keys. The last key is usually the home key. */
 export function inLockOrder(keys: readonly PlannedKey[]): PlannedKey[] {
   return [...keys].sort(
     (a, b) => a.keyspace.rank - b.keyspace.rank || a.route - b.route || a.hash - b.hash,
   );
 }
 
+/** Reads a leader's refusal of an operation on a key. */
+export function refusalOn({ keyspace }: PlannedKey, answer: PackedAnswer): KeyspaceRefusal {
+  return { refusal: unpackAnswer(answer) as Refusal, keyspace: keyspace.name };
+}
+
 /** The error of a transaction whose operation on a key was refused. */
-export function refusalError(answer: PackedAnswer, { keyspace }: PlannedKey): RaftKVError {
-  const refusal = unpackAnswer(answer) as Refusal;
+export function refusalError({ refusal, keyspace }: KeyspaceRefusal): RaftKVError {
   const toError = refusal.code === "QUERY_FAILED" ? queryError : commandError;
-  return toError(refusal, { keyspace: keyspace.name });
+  return toError(refusal, { keyspace });
 }
 
 /** The error of a transaction whose keys and arguments exceed the limit. */

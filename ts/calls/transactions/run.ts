@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import type { Key } from "../../base/codec/key.ts";
 import { encodeValue } from "../../base/codec/value.ts";
-import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { type ErrorCode, type Outcome, RaftKVError, withoutStack } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import { resultValue } from "../../replica/host/replica.ts";
@@ -13,7 +13,14 @@ import { AttemptHistory, type RetryCause } from "./batch-commit.ts";
 import type { CallOrder, Ticket } from "./call-order.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { TransactionRecord } from "./ids.ts";
-import { type Commit, Plan, type PlannedKey, type PlannedKeyspace, planKey } from "./plan.ts";
+import {
+  type Commit,
+  Plan,
+  type PlannedKey,
+  type PlannedKeyspace,
+  planKey,
+  refusalError,
+} from "./plan.ts";
 import type { QueuedCallback } from "./reserved-batches.ts";
 import { conflict, TimeLimit } from "./time-limit.ts";
 
@@ -26,9 +33,19 @@ export interface TransactionSettings {
   readonly id: string | undefined;
   readonly signal: AbortSignal | undefined;
   /** Counts attempts if the transaction is traced. */
-  readonly trace?: { attempts: number } | undefined;
-  /** Recognizes a `COMMAND_FAILED` error that the caller turns into a result. */
-  readonly isFailedCheck?: ((error: unknown) => boolean) | undefined;
+  readonly trace?: { attempts: number; outcome?: "ok" | Outcome } | undefined;
+  /** Recognizes the message of a failed command that makes `atomic` resolve to a `FailedCheck`. */
+  readonly isFailedCheck?: ((message: string) => boolean) | undefined;
+}
+
+/** An ordinary way for `atomic` to apply nothing. An error would cost more than a commit. */
+export class FailedCheck {
+  /** The index of the failed call. */
+  readonly step: number | undefined;
+
+  constructor(step: number | undefined) {
+    this.step = step;
+  }
 }
 
 /** A transaction's access to its node. */
@@ -54,7 +71,7 @@ export interface TransactionCall {
 abstract class TransactionRun {
   protected readonly ports: TransactionPorts;
   protected readonly limit: TimeLimit;
-  private readonly settings: TransactionSettings;
+  protected readonly settings: TransactionSettings;
   /** Its place in the call order, which it leaves as soon as its outcome is known. */
   protected ticket: Ticket | undefined;
   protected idKey: PlannedKey | undefined;
@@ -79,11 +96,14 @@ abstract class TransactionRun {
       if (settings.id !== undefined)
         this.idKey = planKey(engine, await limit.wait(ports.openIds()), settings.id);
       const result = await this.execute();
-      metrics.commits++;
+      if (result instanceof FailedCheck) {
+        metrics.failed("COMMAND_FAILED");
+        metrics.failedChecks++;
+        if (settings.trace !== undefined) settings.trace.outcome = "not applied";
+      } else metrics.commits++;
       return result;
     } catch (error) {
       if (error instanceof RaftKVError) metrics.failed(error.code);
-      if (settings.isFailedCheck?.(error)) metrics.failedChecks++;
       throw error;
     } finally {
       this.ticket?.leave();
@@ -99,8 +119,9 @@ abstract class TransactionRun {
   protected abstract checksum(): string;
 
   /**
-   * Repeats a commit until it succeeds, or returns `false` if a read is outdated. Contention costs a
-   * bounded number of attempts, since later ones are alone and have reserved their keys.
+   * Repeats a commit until it succeeds or is `refused`, or returns `false` if a read is outdated.
+   * Contention costs a bounded number of attempts, since later ones are alone and have reserved
+   * their keys.
    */
   protected async commit(
     commit: Commit,
@@ -189,14 +210,23 @@ export class AtomicRun extends TransactionRun {
     // By then, the commands that were held before it have been sent.
     if (!history.isNext) await history.untilNext();
     await ports.coordinator().afterCommands(plan.keys, limit);
+    let thrown: unknown;
     try {
       await this.commit(commit, history);
-      return results();
+      if (commit.refused === undefined) return results();
     } catch (error) {
-      const step = slots.findIndex(([key, at]) => key.thrownBy === at);
-      if (step >= 0 && isModuleFailure(error)) Object.assign(error, { step });
-      return this.earlierResultOr(error);
+      thrown = error;
     }
+    const at = slots.findIndex(([key, index]) => key.thrownBy === index);
+    const step = at < 0 ? undefined : at;
+    const failure = commit.refused?.refusal ?? (thrown instanceof RaftKVError ? thrown : undefined);
+    if (failure?.code === "COMMAND_FAILED" && this.settings.isFailedCheck?.(failure.message)) {
+      const earlier = this.idKey && (await this.findEarlier());
+      return earlier === undefined ? new FailedCheck(step) : earlier.result;
+    }
+    const error = errorOf(commit) ?? thrown;
+    if (step !== undefined && isModuleFailure(error)) Object.assign(error, { step });
+    return this.earlierResultOr(error);
   }
 
   protected checksum(): string {
@@ -475,9 +505,9 @@ export class InteractiveRun extends TransactionRun {
     if (run.isOutdated || isCrowded) return false;
     if (!commits) for (const key of run.plan.keys) key.discardChanges();
     const keys = run.plan.keys.filter(({ read, operations }) => read || operations.length > 0);
-    const commit = commits ? this.withId(keys, () => outcome.value) : { keys };
+    const commit: Commit = commits ? this.withId(keys, () => outcome.value) : { keys };
     try {
-      return await this.commitRun(run, commit);
+      if (!(await this.commitRun(run, commit))) return false;
     } catch (reason) {
       const hasDeferred = keys.some(({ operations }) => operations.length > 0);
       if (!hasDeferred || !isCommandFailure(reason)) throw reason;
@@ -487,6 +517,8 @@ export class InteractiveRun extends TransactionRun {
       if (await this.conclude(run, { status: "rejected", reason })) throw reason;
       return false;
     }
+    if (commit.refused !== undefined) throw errorOf(commit);
+    return true;
   }
 
   private async commitRun({ queued, isDependent }: CallbackRun, commit: Commit): Promise<boolean> {
@@ -522,6 +554,11 @@ export class InteractiveRun extends TransactionRun {
     const readKeys = keys.filter(({ read }) => read !== undefined);
     return this.losses === 0 && this.ports.coordinator().reservedBatches.isBusy(readKeys);
   }
+}
+
+/** The error of a transaction that its batch has refused. Its `cause` has the stack that matters. */
+function errorOf({ refused }: Commit): RaftKVError | undefined {
+  return refused && withoutStack(() => refusalError(refused));
 }
 
 function hasCode(error: unknown, code: ErrorCode): boolean {

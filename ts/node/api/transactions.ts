@@ -75,8 +75,8 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
   private bytes = 0;
   /** The first invalid call. It is reported by `commit`, so that a chain fails in one place. */
   private invalid: { readonly error: unknown } | undefined;
-  /** @internal Set by a part that resolves some errors to a result, so that they are not alerts. */
-  isFailedCheck: ((error: unknown) => boolean) | undefined;
+  /** @internal Set by a part whose commits resolve to a `FailedCheck` after such a failure. */
+  isFailedCheck: ((message: string) => boolean) | undefined;
   /** @internal Cleared for a part's background work, which the application's writes may overtake. */
   keepsCallOrder = true;
 

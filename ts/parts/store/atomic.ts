@@ -1,18 +1,18 @@
 /** The store's one-shot transactions. */
 
 import { invalidOption } from "../../base/validation.ts";
-import {
-  type AtomicOperation,
-  type Key,
-  type NoResults,
-  RaftKVError,
-  type TransactionOptions,
-  type WithResult,
+import { FailedCheck } from "../../calls/transactions/run.ts";
+import type {
+  AtomicOperation,
+  Key,
+  NoResults,
+  TransactionOptions,
+  WithResult,
 } from "../../node/core-api.ts";
 import type { JobOptions } from "../queue/job.ts";
 import type { Queue } from "../queue/queue.ts";
 import type { StoreLifecycle } from "./lifecycle.ts";
-import { CHECK_FAILED, checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
+import { checkCommand, isFailedCheck, type StoreCommand, type StoreKeyspace } from "./module.ts";
 import { deleteCommand, enqueueCommands, type StoreTtlOptions, withOptions } from "./steps.ts";
 
 /** The outcome of an atomic operation: one result per step, or a failed check and no change. */
@@ -180,13 +180,9 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
    * @throws `CLOSED` after the store's `close`, and the errors of `AtomicOperation.commit`.
    */
   async commit(options?: TransactionOptions): Promise<StoreCommitResult<Results>> {
-    try {
-      const results = await this.lifecycle.run(() => this.operation.commit(options));
-      return { ok: true, results: results as Results };
-    } catch (error) {
-      if (!isFailedCheck(error)) throw error;
-      return Object.defineProperty({ ok: false } as const, "step", { value: error.step });
-    }
+    const outcome: unknown = await this.lifecycle.run(() => this.operation.commit(options));
+    if (!(outcome instanceof FailedCheck)) return { ok: true, results: outcome as Results };
+    return Object.defineProperty({ ok: false } as const, "step", { value: outcome.step });
   }
 
   private append(key: Key, build: () => StoreCommand): never {
@@ -199,12 +195,4 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
     }
     return this as never;
   }
-}
-
-function isFailedCheck(error: unknown): error is RaftKVError {
-  return (
-    error instanceof RaftKVError &&
-    error.code === "COMMAND_FAILED" &&
-    error.message.includes(CHECK_FAILED)
-  );
 }

@@ -40,7 +40,9 @@ type StoreQuery = "get" | "ttl";
 export type StoreKeyspace = Keyspace<Key, StoreCommand, unknown, StoreQuery, unknown>;
 
 /** Aborts a transaction. Callers of any version match this text, so it is permanent. */
-export const CHECK_FAILED = "a check of the store failed";
+const CHECK_FAILED = "a check of the store failed";
+const OUT_OF_BOUNDS = failedCheck("the total would be out of bounds");
+const UNEXPECTED_VALUE = failedCheck("the key does not have the expected value");
 
 /** The fields of each command, besides `type`. */
 const FIELDS = new Map<unknown, { required: readonly string[]; optional: readonly string[] }>([
@@ -91,7 +93,7 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
       case "increment": {
         const total = add(current, command.amount);
         if (total < (command.min ?? total) || total > (command.max ?? total)) {
-          throw failedCheck("the total would be out of bounds");
+          throw OUT_OF_BOUNDS;
         }
         return write(total, total, exists ? undefined : command.ttl, context);
       }
@@ -100,7 +102,7 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
         return write(exists, current, command.ttl, context);
       case "check":
         if (!isEqual(current, command.expected)) {
-          throw failedCheck("the key does not have the expected value");
+          throw UNEXPECTED_VALUE;
         }
         context.unchanged = true;
         return write(true, current, undefined, context);
@@ -113,7 +115,12 @@ export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, Store
   },
 };
 
-/** An ordinary outcome, whose stack trace would cost more than the command. */
+/** Whether a failed command's message, which starts with its key, reports a failed check. */
+export function isFailedCheck(message: string): boolean {
+  return message.endsWith(OUT_OF_BOUNDS.message) || message.endsWith(UNEXPECTED_VALUE.message);
+}
+
+/** An ordinary outcome. A new error, or a stack trace, would cost more than the command. */
 function failedCheck(reason: string): Error {
   return withoutStack(() => new Error(`${CHECK_FAILED}: ${reason}`));
 }

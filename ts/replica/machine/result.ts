@@ -3,7 +3,7 @@ import { Rows } from "../../base/codec/encoder.ts";
 import { encodePooled } from "../../base/codec/value.ts";
 import type { Result, RetainedResult } from "./machine.ts";
 import { EncodedResult, Refusal, type RefusalCode } from "./machine.ts";
-import { causeOf, readThrownText, type ThrownText, thrownText } from "./thrown.ts";
+import { ReceivedThrown, readThrownText, type ThrownText, thrownText } from "./thrown.ts";
 
 /** `[0, primitive]`, `[1, encodedObject]` or `[2, code, message, group]`. */
 export type PackedResult =
@@ -71,8 +71,10 @@ export function isRefusal(packed: PackedAnswer): boolean {
 /** The inverse of `packAnswer`. */
 export function unpackAnswer(packed: PackedAnswer): Result {
   const result = unpackResult(packed as PackedResult);
-  if (result instanceof Refusal)
-    result.thrown = causeOf(readThrownText([...packed.slice(4, 5).flat(), ...packed.slice(5)]));
+  if (!(result instanceof Refusal)) return result;
+  const [, , , , strings, ...properties] = packed as readonly unknown[];
+  const text = readThrownText(Array.isArray(strings) && [...strings, ...properties]);
+  if (text !== undefined) result.thrown = new ReceivedThrown(text);
   return result;
 }
 

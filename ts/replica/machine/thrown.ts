@@ -37,8 +37,26 @@ const KINDS: ReadonlyMap<string, ErrorConstructor> = new Map(
   ]),
 );
 
+/** A thrown value as an answer carried it. It is rebuilt only for a caller that gets an error. */
+export class ReceivedThrown {
+  readonly #text: ThrownText;
+
+  constructor(text: ThrownText) {
+    this.#text = text;
+  }
+
+  /** Unlike `instanceof`, this runs no trap of a thrown Proxy. */
+  static textOf(thrown: unknown): ThrownText | undefined {
+    return typeof thrown === "object" && thrown !== null && #text in thrown
+      ? thrown.#text
+      : undefined;
+  }
+}
+
 /** Serializes a thrown value. Returns `undefined` if it has no message. */
 export function thrownText(thrown: unknown, hasStack = true): ThrownText | undefined {
+  const received = ReceivedThrown.textOf(thrown);
+  if (received !== undefined) return received;
   const text = stringsOf(thrown, hasStack);
   return withProperties(text, thrown, { bytes: THROWN_DETAILS_BYTES_MAX }, 0);
 }
@@ -143,7 +161,7 @@ function setStack(this: LazyCause, value: unknown): void {
  */
 export function lazyCauseOf(thrown: unknown): Error | string | undefined {
   const cause = causeOf(thrownText(thrown, false));
-  if (typeof cause !== "object") return cause;
+  if (typeof cause !== "object" || ReceivedThrown.textOf(thrown) !== undefined) return cause;
   const value = () => stringsOf(thrown, true)?.[2] ?? `${cause.name}: ${cause.message}`;
   Object.defineProperty(cause, MAKE_STACK, { value, configurable: true });
   return Object.defineProperty(cause, "stack", LAZY_STACK);

@@ -29,8 +29,10 @@ test("a snapshot omits the thrown error", () => {
 
 test("an answer carries the thrown error's type, message and stack", () => {
   const answer = unpackAnswer(roundTrip(packAnswer(refusal))) as Refusal;
-  expect(answer.thrown).toBeInstanceOf(RangeError);
-  expect(answer.thrown).toMatchObject({ message: "too many lamps", stack: error.stack });
+  for (const cause of [causeOf(thrownText(answer.thrown)), lazyCauseOf(answer.thrown)]) {
+    expect(cause).toBeInstanceOf(RangeError);
+    expect(cause).toMatchObject({ message: "too many lamps", stack: error.stack });
+  }
   expect(unpackAnswer(roundTrip(packAnswer(7)))).toBe(7);
 });
 
