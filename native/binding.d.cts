@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (9ce4e39211cb2ae9) by `npm run build`. Private.
+// Generated from crates/addon/src (90835533ac401109) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -344,6 +344,11 @@ export declare class NativeEngine {
    */
   findId(group: number, key: Uint8Array, name: Uint8Array): Buffer | null
   /**
+   * Returns a page of the idempotency keys on the hashes `start..end` with a version above
+   * `after`, from segment number `from` on. Returns null if the shard owns no key.
+   */
+  listIds(group: number, start: number, end: number, after: number, from: number): Buffer | null
+  /**
    * Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number
    * derived from the key and the command's id. Returns null if there is no such shard.
    */
@@ -435,6 +440,8 @@ export declare class NativeStandaloneShard {
   precheckCommand(node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
   /** Returns the reply stored for an idempotency key, or null. */
   findId(key: Uint8Array, name: Uint8Array): Buffer | null
+  /** Returns a page of idempotency keys, as the engine's `listIds` does. */
+  listIds(start: number, end: number, after: number, from: number): Buffer | null
   /** Chooses the session for an idempotency key of 0.4.0. `group` is this shard's group id. */
   lookupId(group: number, key: Uint8Array, request: number): Buffer
   /** Whether a transaction is changing a key. */

@@ -175,6 +175,10 @@ export class NativeShardEngine extends EngineCore {
     return this.shard(group)?.findId(key, name) ?? null;
   }
 
+  listIds(group: number, start: number, end: number, after: number, from: number): Buffer | null {
+    return this.shard(group)?.listIds(start, end, after, from) ?? null;
+  }
+
   lookupId(group: number, key: Uint8Array, request: number): Buffer | null {
     return this.shard(group)?.lookupId(group, key, request) ?? null;
   }

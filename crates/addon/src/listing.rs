@@ -16,7 +16,7 @@ pub fn ordered_key(key: &[u8]) -> Option<Buffer> {
     raft_kv_state::ordered_key(key).map(Into::into)
 }
 
-fn hash_range(start: f64, end: f64) -> Result<HashRange> {
+pub(crate) fn hash_range(start: f64, end: f64) -> Result<HashRange> {
     let start = integer("start", start, HASH_SPACE.into())? as u32;
     let end = integer("end", end, HASH_SPACE.into())? as u32;
     HashRange::new(start, end).map_err(|_| invalid("the hash range is empty"))

@@ -12,6 +12,7 @@ use crate::{
     engine::NativeEngine,
     errors::{Result, from_engine, invalid},
     limits::ID_MAX,
+    listing::hash_range,
     promise::promise,
     shard_bytes::{
         decode_replies, encode_answer, encode_chunks, encode_expiry_batch, encode_hook_events,
@@ -186,6 +187,25 @@ impl NativeEngine {
         let (group, name) = (id("group", group)?, id_name(name)?);
         self.delivery
             .with_engine(|engine| Ok(engine.find_id(group, key, name).map(Buffer::from)))
+    }
+
+    /// Returns a page of the idempotency keys on the hashes `start..end` with a version above
+    /// `after`, from segment number `from` on. Returns null if the shard owns no key.
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    pub fn list_ids(
+        &self,
+        group: f64,
+        start: f64,
+        end: f64,
+        after: f64,
+        from: f64,
+    ) -> Result<Option<Buffer>> {
+        let (group, from) = (id("group", group)?, id("from", from)?);
+        let (hashes, after) = (hash_range(start, end)?, number("after", after)?);
+        let ids = self
+            .delivery
+            .with_engine(|engine| Ok(engine.stored_ids(group)))?;
+        Ok(ids.map(|ids| ids.page(hashes, after, from).into()))
     }
 
     /// Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number

@@ -12,7 +12,9 @@ use crate::{
     feeds::feed_query,
     handoff::NativeHandoffSize,
     limits::{HASH_MAX, ID_MAX},
-    listing::{encode_list_page, encode_selected_keys, key_bounds, list_query, selection},
+    listing::{
+        encode_list_page, encode_selected_keys, hash_range, key_bounds, list_query, selection,
+    },
     pages::{NativeChangeQuery, NativeShardCursor},
     rebuilds::NativeShardState,
     shard_bytes::{
@@ -120,6 +122,14 @@ impl NativeStandaloneShard {
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn find_id(&self, key: &[u8], name: &[u8]) -> Result<Option<Buffer>> {
         Ok(self.shard.find_id(key, id_name(name)?).map(Buffer::from))
+    }
+
+    /// Returns a page of idempotency keys, as the engine's `listIds` does.
+    #[napi(catch_unwind, ts_return_type = "Buffer | null")]
+    pub fn list_ids(&self, start: f64, end: f64, after: f64, from: f64) -> Result<Option<Buffer>> {
+        let (hashes, after) = (hash_range(start, end)?, number("after", after)?);
+        let (ids, from) = (self.shard.stored_ids(), id("from", from)?);
+        Ok(ids.map(|ids| ids.page(hashes, after, from).into()))
     }
 
     /// Chooses the session for an idempotency key of 0.4.0. `group` is this shard's group id.

@@ -65,13 +65,13 @@ pub use encoding::Malformed;
 pub use entry::{
     Action, CHAINED_BASE, Call, Certificate, Change, ChunkPatch, Command, Commands, Decision,
     ENTRY_FORMAT, Entry, EntryError, EvictionMarks, Fence, HandedOffSegment, IndexDefinition,
-    IndexSet, Mutation, NewIds, Origin, Outcome, Put, RetainedRequest, Section, SessionFence,
-    SessionMark, StampRange, Step, TransactionStep, Transfer, Writes, put_chunk,
+    IndexSet, Mutation, NewIds, Origin, Outcome, Put, RestoredIds, RetainedRequest, Section,
+    SessionFence, SessionMark, StampRange, Step, TransactionStep, Transfer, Writes, put_chunk,
 };
 pub use freeing::{Garbage, discard_garbage_with, free_here};
 #[cfg(feature = "testing")]
 pub use guards::{Guard, without};
-pub use ids::IdUsage;
+pub use ids::{IdUsage, StoredIds};
 pub use sessions::{HandoffSize, IdempotencyLookup, UnacknowledgedResults};
 pub use shard::{
     Answer, ApplyResult, ChangeQuery, CopyBatch, Effect, ExpiryBatch, ExpiryLimits, Extent,

@@ -297,6 +297,12 @@ impl Engine {
         self.shard(group, |shard| shard.find_id(key, id))?
     }
 
+    /// See [`raft_kv_state::Shard::stored_ids`].
+    #[must_use]
+    pub fn stored_ids(&self, group: u32) -> Option<raft_kv_state::StoredIds> {
+        self.shard(group, |shard| shard.stored_ids())?
+    }
+
     /// See [`raft_kv_state::Shard::lookup_id`].
     #[must_use]
     pub fn lookup_id(&self, group: u32, key: &[u8], request: u64) -> Option<IdempotencyLookup> {

@@ -388,6 +388,11 @@ impl NativeShard {
         self.state.lock().shard.find_id(key, id)
     }
 
+    /// See [`Shard::stored_ids`].
+    pub(crate) fn stored_ids(&self) -> Option<raft_kv_state::StoredIds> {
+        self.state.lock().shard.stored_ids()
+    }
+
     /// See [`Shard::lookup_id`].
     pub(crate) fn lookup_id(&self, group: u32, key: &[u8], request: u64) -> IdempotencyLookup {
         self.state.lock().shard.lookup_id(group, key, request)

@@ -3,6 +3,8 @@
 use crate::encoding::{Malformed, Reader, TRUNCATED, put_varint};
 use crate::limits::NUMBER_MAX;
 
+use super::check_key;
+
 /// Advances the shard's ID clock, and stores the idempotency keys of the preceding mutation. They
 /// are accepted or refused together with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +12,15 @@ pub struct NewIds<'a> {
     /// The leader's reading of the ID clock.
     pub clock_ms: u64,
     /// For each id, 8 big-endian bytes and its length-prefixed reply. May be empty.
+    pub ids: &'a [u8],
+}
+
+/// Idempotency keys that a restore adds or forgets. Those on keys of other shards are skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoredIds<'a> {
+    /// The leader's reading of the ID clock.
+    pub clock_ms: u64,
+    /// For each id, its length-prefixed key, then as in [`NewIds`]. An empty reply forgets the id.
     pub ids: &'a [u8],
 }
 
@@ -38,9 +49,7 @@ impl<'a> NewIds<'a> {
     }
 
     pub(super) fn check(&self) -> Result<(), Malformed> {
-        if !(1..=NUMBER_MAX).contains(&self.clock_ms) {
-            return Err(Malformed("the ID clock is out of range"));
-        }
+        check_clock(self.clock_ms)?;
         let mut reader = Reader::new(self.ids);
         while !reader.is_empty() {
             read_id(&mut reader)?;
@@ -52,6 +61,41 @@ impl<'a> NewIds<'a> {
     pub(crate) fn each(self) -> impl Iterator<Item = (u64, &'a [u8])> {
         let mut reader = Reader::new(self.ids);
         std::iter::from_fn(move || read_id(&mut reader).ok())
+    }
+}
+
+impl<'a> RestoredIds<'a> {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.clock_ms);
+        out.extend_from_slice(self.ids);
+    }
+
+    pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let NewIds { clock_ms, ids } = NewIds::read(reader)?;
+        Ok(Self { clock_ms, ids })
+    }
+
+    pub(super) fn check(&self) -> Result<(), Malformed> {
+        check_clock(self.clock_ms)?;
+        let mut reader = Reader::new(self.ids);
+        while !reader.is_empty() {
+            check_key(reader.bytes()?)?;
+            read_id(&mut reader)?;
+        }
+        Ok(())
+    }
+
+    /// Each key with its id and reply.
+    pub(crate) fn each(self) -> impl Iterator<Item = (&'a [u8], (u64, &'a [u8]))> {
+        let mut reader = Reader::new(self.ids);
+        std::iter::from_fn(move || Some((reader.bytes().ok()?, read_id(&mut reader).ok()?)))
+    }
+}
+
+fn check_clock(clock_ms: u64) -> Result<(), Malformed> {
+    match clock_ms {
+        1..=NUMBER_MAX => Ok(()),
+        _ => Err(Malformed("the ID clock is out of range")),
     }
 }
 

@@ -14,7 +14,7 @@ mod transaction;
 pub use chunk_patch::{ChunkPatch, put_chunk};
 pub use commands::Commands;
 pub(crate) use ids::read_id;
-pub use ids::{HandedOffSegment, NewIds};
+pub use ids::{HandedOffSegment, NewIds, RestoredIds};
 pub use indexes::{IndexDefinition, IndexSet};
 pub use mutation::{CHAINED_BASE, Change, Command, Mutation};
 pub(crate) use mutation::{check_key, check_request};
@@ -127,6 +127,8 @@ pub enum Section<'a> {
     },
     /// A reading of the ID clock, and the idempotency keys of the preceding mutation.
     Ids(NewIds<'a>),
+    /// A reading of the ID clock, and the idempotency keys that a restore adds or forgets.
+    RestoredIds(RestoredIds<'a>),
     /// Records that hook events were delivered.
     HookDelivered {
         /// The last log index whose events were delivered.
@@ -159,6 +161,7 @@ const STAMPS: u64 = 39;
 const INDEX_KEYS: u64 = 61;
 const IDS: u64 = 63;
 const INDEXES: u64 = 71;
+const RESTORED_IDS: u64 = 73;
 
 impl<'a> Entry<'a> {
     /// Encodes the entry. Validates it as `decode` does, so that invalid entries never reach a log.
@@ -248,7 +251,7 @@ impl<'a> Entry<'a> {
                 // A resolve changes only locked keys, which no replica serves.
                 transaction::RESOLVE | transaction::RECOVER | transaction::FORGET => {}
                 mutation::KEEP | step::CALL | CHECK | HOOK | HOOK_DELIVERED | STAMPS => {}
-                INDEX_KEYS | INDEXES | IDS => {}
+                INDEX_KEYS | INDEXES | IDS | RESTORED_IDS => {}
                 _ => return false,
             }
         }
@@ -366,6 +369,10 @@ impl<'a> Section<'a> {
                 new.put(out);
                 IDS
             }
+            Self::RestoredIds(restored) => {
+                restored.put(out);
+                RESTORED_IDS
+            }
             Self::Stamps(ranges) => {
                 ranges.iter().for_each(|range| range.put(out));
                 STAMPS
@@ -404,6 +411,7 @@ impl<'a> Section<'a> {
             CHECK => Self::Check,
             INDEX_KEYS => Self::IndexKeys,
             INDEXES => Self::Indexes(IndexSet::read(&mut content)?),
+            RESTORED_IDS => Self::RestoredIds(RestoredIds::read(&mut content)?),
             IDS => Self::Ids(NewIds::read(&mut content)?),
             STAMPS => Self::Stamps(StampRange::read_all(&mut content)?),
             HOOK => Self::Hook {
@@ -515,6 +523,7 @@ impl<'a> Validator<'a> {
             },
             Section::IndexKeys => Ok(()),
             Section::Indexes(set) => set.check(),
+            Section::RestoredIds(restored) => restored.check(),
             Section::Check | Section::HookDelivered { .. } | Section::Fragment { .. } => Ok(()),
         }
     }

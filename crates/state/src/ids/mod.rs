@@ -8,6 +8,7 @@
 //! segments stay at any age, so that a quiet shard remembers ids for longer.
 
 mod codec;
+mod listing;
 mod records;
 mod transfer;
 
@@ -18,9 +19,8 @@ use raft_kv_routing::HASH_SPACE;
 
 use crate::entry::HandedOffSegment;
 
-use records::IdRecord;
-
-pub(crate) use records::Records;
+pub use listing::StoredIds;
+pub(crate) use records::{IdRecord, Records};
 pub(crate) use transfer::{COPY_TAG, CopiedSegment};
 
 /// Ten minutes, and a margin for the time between a command's execution and its reply.
@@ -42,7 +42,7 @@ const SEGMENT_WEIGHT_MIN: u64 = RECENT_BYTES / 1024;
 /// the pause of a handoff, which copies the last segment.
 pub(crate) const SEGMENT_BYTES: usize = if cfg!(test) { 1024 } else { 512 * 1024 };
 
-/// The ids of a shard. Nothing but age removes one; the leader refuses new ids if there are too
+/// The ids of a shard. Only age or a restore removes one; the leader refuses new ids if there are too
 /// many. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ids {
@@ -104,12 +104,18 @@ impl Ids {
 
     /// The reply stored for an id on a key with this hash.
     pub(crate) fn find(&self, hash: u32, id: u64) -> Option<&[u8]> {
+        let reply = self.latest(hash, id)?.reply;
+        (!reply.is_empty()).then_some(reply)
+    }
+
+    fn latest(&self, hash: u32, id: u64) -> Option<IdRecord<'_>> {
         let mut newest_first = self.segments.iter().rev().filter(|it| hash < it.hash_end);
         newest_first.find_map(|it| it.records.find(hash, id))
     }
 
-    /// Stores an id that is not yet known. `version` must be above the change counter.
-    pub(crate) fn insert(&mut self, hash: u32, id: u64, reply: &[u8], version: u64) {
+    /// Stores a record, whose version must be above the change counter.
+    pub(crate) fn insert(&mut self, record: IdRecord<'_>) {
+        let version = record.version;
         let bytes_max = match self.open_until_ms {
             0 => 0,
             until_ms if self.clock_ms < until_ms => SEGMENT_BYTES,
@@ -125,7 +131,7 @@ impl Ids {
         let segments = Arc::make_mut(&mut self.segments);
         let last = segments.last_mut().expect("a segment is open");
         let before = last.records.bytes();
-        Arc::make_mut(&mut last.records).push(IdRecord { hash, id, reply });
+        Arc::make_mut(&mut last.records).push(record);
         (last.version, last.expires_ms) = (version, self.clock_ms + ID_RETENTION_MS);
         let weight = weight_of(&last.records);
         self.weight += weight - std::mem::replace(&mut last.weight, weight);

@@ -1,8 +1,10 @@
 //! The packed records of one segment, with their index.
 
+use std::cmp::Reverse;
+
 use raft_kv_routing::HashRange;
 
-use crate::encoding::{Malformed, Reader, TRUNCATED, put_bytes};
+use crate::encoding::{Malformed, Reader, TRUNCATED, put_bytes, put_varint};
 use crate::entry::read_id;
 
 /// The filter has at least 16 bits per id, so that few lookups search a segment in vain.
@@ -10,13 +12,19 @@ const IDS_PER_FILTER_WORD: usize = 4;
 
 /// One idempotency key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct IdRecord<'a> {
+pub(crate) struct IdRecord<'a> {
     /// The hash of the command's key, which decides the owner.
-    pub(super) hash: u32,
+    pub(crate) hash: u32,
     /// A cryptographic hash of the command's key and id.
-    pub(super) id: u64,
-    /// What the leader needs to answer a repeat.
-    pub(super) reply: &'a [u8],
+    pub(crate) id: u64,
+    /// What the leader needs to answer a repeat. An empty one is a tombstone: it hides the earlier
+    /// records of this id, which expire no later than it does.
+    pub(crate) reply: &'a [u8],
+    /// Above the shard's change counter before the record's entry, and at most the counter after
+    /// it. A transfer raises the receiver's counter, so this orders the record against any backup.
+    pub(crate) version: u64,
+    /// The command's encoded key, by which a restore selects ids.
+    pub(crate) key: &'a [u8],
 }
 
 impl<'a> IdRecord<'a> {
@@ -24,6 +32,8 @@ impl<'a> IdRecord<'a> {
         out.extend(self.hash.to_be_bytes());
         out.extend(self.id.to_be_bytes());
         put_bytes(out, self.reply);
+        put_varint(out, self.version);
+        put_bytes(out, self.key);
     }
 
     fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
@@ -31,7 +41,14 @@ impl<'a> IdRecord<'a> {
         *reader = Reader::new(rest);
         let (id, reply) = read_id(reader)?;
         let hash = u32::from_be_bytes(*hash);
-        Ok(Self { hash, id, reply })
+        let (version, key) = (reader.varint()?, reader.bytes()?);
+        Ok(Self {
+            hash,
+            id,
+            reply,
+            version,
+            key,
+        })
     }
 }
 
@@ -39,7 +56,7 @@ impl<'a> IdRecord<'a> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Records {
     packed: Vec<u8>,
-    /// The offset of each record, sorted by id.
+    /// The offset of each record, sorted by id and then newest first.
     order: Vec<u32>,
     /// A blocked Bloom filter. A lookup visits every segment, and reads only one word of most.
     filter: Vec<u64>,
@@ -61,7 +78,7 @@ impl Records {
             hash_end = hash_end.max(hash + 1);
             ids.push((id, offset));
         }
-        ids.sort_unstable();
+        ids.sort_unstable_by_key(|&(id, offset)| (id, Reverse(offset)));
         let mut records = Self {
             packed,
             order: ids.iter().map(|&(_, offset)| offset).collect(),
@@ -72,14 +89,14 @@ impl Records {
         Ok(records)
     }
 
-    pub(super) fn find(&self, hash: u32, id: u64) -> Option<&[u8]> {
+    pub(super) fn find(&self, hash: u32, id: u64) -> Option<IdRecord<'_>> {
         let (word, bits) = filter_bits(id, self.filter.len());
         if self.filter.get(word)? & bits != bits {
             return None;
         }
         let from_id = self.order[self.position(id)..].iter();
         let mut matches = from_id.map(|&at| self.at(at)).take_while(|it| it.id == id);
-        matches.find(|it| it.hash == hash).map(|it| it.reply)
+        matches.find(|it| it.hash == hash)
     }
 
     pub(super) fn push(&mut self, record: IdRecord<'_>) {
@@ -138,7 +155,7 @@ impl Records {
         Self::decode(self.within(0, end), HashRange::FULL).expect("the records were valid")
     }
 
-    fn all(&self) -> impl Iterator<Item = IdRecord<'_>> {
+    pub(super) fn all(&self) -> impl Iterator<Item = IdRecord<'_>> {
         let mut reader = Reader::new(&self.packed);
         std::iter::from_fn(move || IdRecord::read(&mut reader).ok())
     }

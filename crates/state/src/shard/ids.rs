@@ -1,9 +1,9 @@
 //! Stores, finds and expires idempotency keys.
 
-use crate::entry::NewIds;
-use crate::ids::IdUsage;
+use crate::entry::{NewIds, RestoredIds};
+use crate::ids::{IdRecord, IdUsage, StoredIds};
 
-use super::{Shard, Status};
+use super::{Effect, Shard, Status};
 
 impl Shard {
     /// The reply stored for an idempotency key. `id` is the leader's hash of the key and the id.
@@ -11,6 +11,13 @@ impl Shard {
     pub fn find_id(&self, key: &[u8], id: u64) -> Option<Vec<u8>> {
         let reply = self.ids.find(self.hasher.hash(key).hash, id);
         reply.map(Vec::from).or_else(|| self.sessions.find_id(id))
+    }
+
+    /// A view of the ids, without those that 0.4.0 stored in sessions. `None` if no key is owned.
+    #[must_use]
+    pub fn stored_ids(&self) -> Option<StoredIds> {
+        let (ids, range) = (self.ids.clone(), self.range?);
+        Some(StoredIds { ids, range })
     }
 
     /// The number and size of the idempotency keys, without those that 0.4.0 stored in sessions.
@@ -39,23 +46,41 @@ impl Shard {
         new.each().any(|(id, _)| is_known(id))
     }
 
-    /// Applies a section of ids. `accepted` is the key hash of its mutation, unless that was refused.
-    pub(super) fn store_ids(&mut self, new: NewIds<'_>, accepted: Option<u32>) {
+    /// Applies a reading of the ID clock.
+    pub(super) fn advance_ids(&mut self, clock_ms: u64) {
         // A certificate can list segments only after a fence.
         self.sessions.enable_fence();
         let handed_off = match &self.status {
             Status::HandedOff { certificate, .. } => &certificate.ids[..],
             _ => &[],
         };
-        self.ids.advance(new.clock_ms, handed_off);
+        self.ids.advance(clock_ms, handed_off);
         if self.ids.have_sessions_expired() && self.ids.has_displaced_sessions() {
             self.sessions.drop_ids();
         }
-        if let Some(hash) = accepted {
-            for (id, reply) in new.each() {
-                self.ids.insert(hash, id, reply, self.changes + 1);
+    }
+
+    pub(super) fn store_id(&mut self, hash: u32, key: &[u8], (id, reply): (u64, &[u8])) {
+        let version = self.changes + 1;
+        self.ids.insert(IdRecord {
+            hash,
+            id,
+            reply,
+            version,
+            key,
+        });
+    }
+
+    /// Adds the ids that are unknown, and forgets the known ones that come without a reply.
+    pub(super) fn restore_ids(&mut self, restored: RestoredIds<'_>) -> Effect {
+        self.advance_ids(restored.clock_ms);
+        for (key, (id, reply)) in restored.each() {
+            let hash = self.hasher.hash(key).hash;
+            if self.owns(hash) && self.ids.find(hash, id).is_some() == reply.is_empty() {
+                self.store_id(hash, key, (id, reply));
             }
         }
+        Effect::Accepted
     }
 
     /// Completes an entry. New ids count as a change only now, and only if no key changed after

@@ -183,9 +183,10 @@ impl Shard {
                     Effect::Accepted
                 }
                 Section::Ids(new) => {
-                    applier.store_ids(*new);
+                    applier.store_ids(at, *new);
                     Effect::Accepted
                 }
+                Section::RestoredIds(restored) => applier.shard.restore_ids(*restored),
                 Section::Call(call) => {
                     let origin = entry.sessions[call.session as usize].origin(call.request);
                     Effect::Refused(vec![applier.shard.call(origin, call)])

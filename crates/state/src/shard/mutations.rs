@@ -186,10 +186,21 @@ impl<'a> MutationApplier<'a> {
         }
     }
 
-    /// Applies a section of ids, which shares the fate of the previous mutation.
-    pub(super) fn store_ids(&mut self, new: NewIds<'_>) {
-        let accepted = self.was_accepted.then_some(self.previous_hash);
-        self.shard.store_ids(new, accepted);
+    /// Applies the ids in section `at`, which share the fate of the previous mutation.
+    pub(super) fn store_ids(&mut self, at: usize, new: NewIds<'_>) {
+        self.shard.advance_ids(new.clock_ms);
+        if !self.was_accepted || new.ids.is_empty() {
+            return;
+        }
+        let mut earlier = self.entry.sections[..at].iter().rev();
+        let key = earlier.find_map(|section| match section {
+            Section::Mutation(mutation) => Some(mutation.key),
+            _ => None,
+        });
+        let key = key.expect("ids follow their mutation");
+        for id in new.each() {
+            self.shard.store_id(self.previous_hash, key, id);
+        }
     }
 
     /// Applies the writes of a committed transaction, at log index `index`.

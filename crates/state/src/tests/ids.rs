@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use raft_kv_routing::{HASH_SPACE, HashRange, KeyspaceHasher};
 
-use crate::encoding::put_bytes;
+use crate::encoding::{Reader, put_bytes};
+use crate::entry::read_id;
 use crate::ids::{ID_RETENTION_MS, RECENT_BYTES, SEGMENT_BYTES};
 use crate::{
     Amount, Certificate, Change, Command, Commands, Effect, Entry, IdUsage, Mutation, NewIds,
-    Outcome, Reply, Section, SessionMark, Shard, Snapshot, Step, Transfer,
+    Outcome, Reply, RestoredIds, Section, SessionMark, Shard, Snapshot, Step, Transfer,
 };
 
 use super::application::KEYSPACE;
@@ -18,8 +19,8 @@ use super::snapshots::{restore, snapshot};
 
 const TEN_MINUTES_MS: u64 = 10 * 60_000;
 /// The number of this test's ids that stay at any age, at least and at most.
-const RECENT_MIN: u64 = RECENT_BYTES / 21;
-const RECENT_MAX: u64 = (RECENT_BYTES + 2 * SEGMENT_BYTES as u64) / 21;
+const RECENT_MIN: u64 = RECENT_BYTES / 30;
+const RECENT_MAX: u64 = (RECENT_BYTES + 2 * SEGMENT_BYTES as u64) / 28;
 const MIDDLE: u32 = HASH_SPACE / 2;
 
 fn upper() -> HashRange {
@@ -97,6 +98,41 @@ impl Owner {
     fn run(&mut self, ids: impl IntoIterator<Item = u64>) {
         for id in ids {
             assert!(self.try_run(id, 0), "{id}");
+        }
+    }
+
+    /// Adds ids as a restore does, or forgets them.
+    fn restore_ids(&mut self, ids: Range<u64>, is_known: bool) {
+        let mut bytes = Vec::new();
+        for id in ids {
+            put_bytes(&mut bytes, &key(id));
+            bytes.extend(name(id).to_be_bytes());
+            put_bytes(&mut bytes, &id.to_le_bytes()[..8 * usize::from(is_known)]);
+        }
+        let restored = RestoredIds {
+            clock_ms: self.clock_ms,
+            ids: &bytes,
+        };
+        self.apply(Vec::new(), vec![Section::RestoredIds(restored)]);
+    }
+
+    /// The ids with a version above `after`, in ascending order.
+    fn listed(&self, after: u64) -> Vec<u64> {
+        let (stored, mut ids, mut from) = (self.shard.stored_ids().unwrap(), Vec::new(), 0);
+        loop {
+            let page = stored.page(HashRange::FULL, after, from);
+            let mut reader = Reader::new(&page);
+            [_, _, from] = [(); 3].map(|()| reader.varint_u32().unwrap());
+            while !reader.is_empty() {
+                let (_, listed_key) = (reader.varint().unwrap(), reader.bytes().unwrap());
+                let id = u64::from_le_bytes(read_id(&mut reader).unwrap().1.try_into().unwrap());
+                assert_eq!(listed_key, key(id));
+                ids.push(id);
+            }
+            if from == 0 {
+                ids.sort_unstable();
+                return ids;
+            }
         }
     }
 
@@ -224,7 +260,7 @@ fn ids_last_ten_minutes_of_the_id_clock_and_only_the_latest_longer() {
     assert!((0..5_000).all(|id| owner.knows(id)));
     assert!(!(5_000..10_000).any(|id| owner.knows(id)));
     let IdUsage { count, bytes, .. } = owner.shard.id_usage();
-    assert!(count == 5_000 && bytes < 32 * count, "{bytes} bytes");
+    assert!(count == 5_000 && bytes < 44 * count, "{bytes} bytes");
     owner.wait(ID_RETENTION_MS - TEN_MINUTES_MS);
     assert!(owner.shard.id_usage().count <= RECENT_MAX);
     assert!(!owner.knows(0) && !owner.shard.needs_id_clock());
@@ -240,7 +276,7 @@ fn a_quiet_shard_keeps_its_ids_in_few_segments_without_a_running_clock() {
         owner.wait(2 * ID_RETENTION_MS);
     }
     assert!((0..RECENT_MIN).all(|id| owner.knows(id)));
-    assert!(owner.shard.id_usage().bytes < 40 * RECENT_MIN);
+    assert!(owner.shard.id_usage().bytes < 56 * RECENT_MIN);
 }
 
 #[test]
@@ -389,4 +425,37 @@ fn ids_in_sessions_are_honoured_until_they_are_old_and_displaced() {
     assert!(owner.knows(id) && !owner.try_run(id, 0));
     owner.wait(ID_RETENTION_MS - TEN_MINUTES_MS);
     assert!(!owner.knows(id));
+}
+
+#[test]
+fn a_forgotten_id_can_run_again_also_after_a_restart() {
+    let mut owner = filled(0..200);
+    owner.restore_ids(100..300, false);
+    owner.restart();
+    assert!((0..100).all(|id| owner.knows(id)) && !(100..300).any(|id| owner.knows(id)));
+    // Some of these share a segment with their tombstone.
+    owner.run(190..200);
+    owner.restore_ids(90..110, true);
+    owner.restart();
+    assert_eq!(
+        owner.listed(0),
+        (0..110).chain(190..200).collect::<Vec<_>>()
+    );
+    assert!(!owner.try_run(195, 0) && !owner.try_run(105, 0));
+}
+
+#[test]
+fn versions_order_ids_against_a_backup_across_a_split() {
+    let (mut from, mut to) = (filled(0..200), Owner::new(None));
+    let saved = from.shard.changes();
+    from.run(200..300);
+    from.restore_ids(250..300, false);
+    Move::begin(1, &mut from, &mut to).complete();
+    to.request = from.request;
+    to.run((300..400).filter(|&id| is_upper(id)));
+    to.restore_ids(400..450, true);
+    let later = (200..250).chain(300..450).filter(|&id| is_upper(id));
+    assert_eq!(to.listed(saved), later.collect::<Vec<_>>());
+    let lower = (200..250).filter(|&id| !is_upper(id));
+    assert_eq!(from.listed(saved), lower.collect::<Vec<_>>());
 }
