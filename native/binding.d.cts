@@ -279,6 +279,23 @@ export declare class NativeEngine {
   readChanges(group: number, query: NativeChangeQuery): NativeShardCursor | null
   /** Like the cursor's `next`, but does not block on the disk. */
   nextPage(group: number, cursor: NativeShardCursor, maxBytes: number): Buffer | null | Promise<Buffer | null>
+  /** Pins the local replicas of distinct groups at one instant. Returns null if any is missing. */
+  pinShards(groups: Array<number>): NativeShardView[] | null
+  /**
+   * Estimates the memory that a view does not share with the next `newer` view of its group, or
+   * without one with the replica.
+   */
+  bytesRetained(view: NativeShardView, newer?: NativeShardView | undefined | null): Promise<number>
+  /** Like `findRecord`, in a view. */
+  viewRecord(view: NativeShardView, key: Uint8Array, blocking: boolean): Buffer | null | Promise<Buffer | null>
+  /** Like `findChunks`, in a view. */
+  viewChunks(view: NativeShardView, key: Uint8Array, numbers: Array<number>): Buffer
+  /** Like `shardKeys`, in a view. */
+  viewKeys(view: NativeShardView, from: number, limit: number, now: number, blocking: boolean): Buffer | null | Promise<Buffer | null>
+  /** Like `listShard`, in a view. */
+  listView(view: NativeShardView, start: number, end: number, lower: Uint8Array, upper: Uint8Array, reverse: boolean, limit: number, now: number, blocking: boolean, index?: number | undefined | null): Buffer | null | Promise<Buffer | null>
+  /** Like `selectKeys`, in a view. */
+  selectInView(view: NativeShardView, start: number, end: number, lower: Uint8Array, upper: Uint8Array, limit: number, countAt: number, blocking: boolean, index?: number | undefined | null): Buffer | null | Promise<Buffer | null>
   /** Lists the large snapshots that this node is writing, sending or loading. Empty once closed. */
   snapshotProgress(): Array<NativeSnapshotProgress>
   /** Returns the part of the local replica that awaits repair. Null if none, or once closed. */
@@ -414,6 +431,14 @@ export declare class NativeShardState {
   readonly index: number
   /** Returns the next piece, or null at the end. */
   next(): Buffer | null
+}
+
+/** A shard's keys and indexes at one point in time. It outlives the replica. */
+export declare class NativeShardView {
+  /** The approximate memory of its keys, most of which it shares with the replica. */
+  readonly bytes: number
+  /** Frees the view's memory and snapshot files without waiting for garbage collection. */
+  close(): void
 }
 
 /**

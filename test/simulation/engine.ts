@@ -26,10 +26,22 @@ const ROUND_WAIT_MS_MAX = 10;
 const refusal = (code: "NO_LEADER" | "NOT_FOUND" | "TIMEOUT", message: string) =>
   new RaftKVError(code, message, { outcome: code === "TIMEOUT" ? "unknown" : "not applied" });
 
+function noSnapshotReads(): never {
+  throw new Error("snapshot reads are not simulated");
+}
+
 /** Implements the engine's interface and event encoding over simulated groups and links. */
 export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
   /** The groups whose batches wait for a round. */
   private readonly held = new Set<number>();
+
+  readonly pinShards = noSnapshotReads;
+  readonly bytesRetained = noSnapshotReads;
+  readonly viewRecord = noSnapshotReads;
+  readonly viewChunks = noSnapshotReads;
+  readonly viewKeys = noSnapshotReads;
+  readonly listView = noSnapshotReads;
+  readonly selectInView = noSnapshotReads;
 
   identity(): Identity {
     const { cluster, node, incarnation } = this.disk;

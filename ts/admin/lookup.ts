@@ -88,7 +88,7 @@ export function withKeyspace<T>(
 export function findRegistered(
   ports: AdminPorts,
   { name, number }: Registration,
-  work: "backup" | "restore" | "split" | "merge",
+  work: "backup" | "snapshot" | "restore" | "split" | "merge",
 ): KeyspaceEntry {
   if (number === undefined) return findKeyspace(ports, name);
   const keyspace = ports.directory().keyspaces.get(name);

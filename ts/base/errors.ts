@@ -29,6 +29,7 @@ export type BudgetName =
   | "peer_queue"
   | "open_groups"
   | "backups"
+  | "snapshots"
   | "rebuilds"
   | "transfer_bytes"
   | "transaction_bytes"
@@ -85,6 +86,7 @@ const ACTIONS = {
   SESSION_EXPIRED: "retry",
   SHARD_BUSY: "retry",
   SHARD_TRANSITION_TIMEOUT: "retry",
+  SNAPSHOT_EXPIRED: "fix",
   SPLIT_IMPOSSIBLE: "fix",
   STORAGE_FAILED: "reopen",
   STORAGE_FULL: "reopen",

@@ -3,7 +3,7 @@
 import { type BudgetName, RaftKVError, withoutStack } from "../base/errors.ts";
 import { overloaded, TurnBudget } from "../base/flow/budget.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
-import { Refusal } from "../replica/machine/machine.ts";
+import { Refusal, type Result } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
 import { indexOfInvalidTerm } from "../shard/module/term-checks.ts";
 import { isClearDenied, isIdsFull, isWithdrawn } from "../shard/protocol/refusals.ts";
@@ -40,6 +40,23 @@ export interface CallSettings {
   readonly hasWaited?: true;
   /** Internal: what is left of the total timeout, if the call has waited before its first attempt. */
   readonly leftMs?: number;
+  /** Internal: sends a scan to a snapshot instead of the shards' leaders. */
+  readonly snapshot?: PinnedReads;
+}
+
+/** The shards that are pinned for one run of a snapshot's callback. */
+export interface PinnedReads {
+  /** Sends an encoded `ShardRead` to the pinned shard that owns a hash. */
+  read(
+    keyspace: { readonly name: string; readonly number: number },
+    hash: number,
+    request: Uint8Array,
+    call: CallSettings,
+  ): Promise<Exclude<Result, Refusal>>;
+  /** @throws `SNAPSHOT_EXPIRED` once the run has ended, or the error that was passed to `lose` */
+  checkUsable(): void;
+  /** Makes the callback run again on a new snapshot. Returns the error. */
+  lose(error: RaftKVError): RaftKVError;
 }
 
 /** Routes a keyless command to the shard that owns a hash. */
@@ -235,6 +252,11 @@ function thrownError(
     new RaftKVError(code, message, { outcome: "not applied", cause, ...target });
   if (!shouldSkipStack()) return make(causeOf(thrownText(thrown)));
   return withoutStack(() => make(lazyCauseOf(thrown)));
+}
+
+/** An iteration that fails at its first step. */
+export async function* failingIteration(error: unknown): AsyncGenerator<never, void, undefined> {
+  yield Promise.reject(error);
 }
 
 /** A rejected promise with which to resolve a caller's promise. */

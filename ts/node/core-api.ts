@@ -53,6 +53,7 @@ export type { RestorePointOptions } from "../config/options/backup-options.ts";
 export type {
   CallOptions,
   CommandOptions,
+  SnapshotOptions,
   TransactionOptions,
 } from "../config/options/call-options.ts";
 export type { ClientOptions } from "../config/options/client-options.ts";
@@ -120,13 +121,15 @@ export { connect, type RaftKVClient } from "./api/client.ts";
 export type { Keyspace } from "./api/keyspace.ts";
 export type { KeyspaceIndex } from "./api/keyspace-index.ts";
 export type * from "./api/keyspace-types.ts";
+export type { HookOf, KeyspaceOf } from "./api/module-types.ts";
 export type { RaftKVNode } from "./api/node.ts";
 export type {
   RaftFleetFunctions,
   RunningAdminServer,
   RunningDashboard,
 } from "./api/raft-fleet.ts";
-export type { GivenModule, HookOf, KeyspaceOf, Policy, RaftKVFunctions } from "./api/raft-kv.ts";
+export type { GivenModule, Policy, RaftKVFunctions } from "./api/raft-kv.ts";
+export type { KeyspaceSnapshot, Snapshot, SnapshotSource } from "./api/snapshot.ts";
 export type {
   AtomicOperation,
   CallResult,

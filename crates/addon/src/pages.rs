@@ -24,7 +24,7 @@ use crate::{
     shards::js_result,
 };
 
-type Page<'env> = Either<Option<Buffer>, Object<'env>>;
+pub(crate) type Page<'env> = Either<Option<Buffer>, Object<'env>>;
 type Read = std::result::Result<Option<Buffer>, EngineError>;
 
 #[napi]
@@ -262,7 +262,7 @@ impl NativeEngine {
         })
     }
 
-    fn page<'env>(
+    pub(crate) fn page<'env>(
         &self,
         env: &'env Env,
         group: u32,

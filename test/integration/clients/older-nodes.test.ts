@@ -84,6 +84,18 @@ it("an index is refused while a member could not keep it", async () => {
   expect(await member.kv.listIndexes("store")).toEqual([]);
 });
 
+it("a snapshot is refused while a member could not pin its shards", async () => {
+  const { member, seeds } = await startMembers(1);
+  const { nodeName } = coreOf(await joinAsOlder(seeds[0]!));
+  await expect.poll(() => coreOf(member).fleet.nodes.size).toBe(2);
+  for (const { kv } of [member, await newClient(seeds)]) {
+    await expect(kv.snapshot(["counts"], () => 1)).rejects.toMatchObject({
+      code: "UPGRADE_REQUIRED",
+      message: expect.stringContaining(nodeName),
+    });
+  }
+});
+
 it("an application starts during a rolling upgrade", async () => {
   const { member, seeds } = await startMembers(1);
   await joinAsOlder(seeds[0]!);

@@ -79,7 +79,7 @@ it("keyspaces and transactions", async () => {
     shards: "setup or metadata",
     ...{ delayClose: "sends nothing", beforeClose: "sends nothing" },
     ...{ logWarning: "@internal", planCall: "@internal", hasKnownShards: "@internal" },
-    ...{ afterShardLookup: "@internal", traceWrite: "@internal" },
+    ...{ afterShardLookup: "@internal", findFor: "@internal", traceWrite: "@internal" },
     ...{ waitInBackground: "@internal", hasFeatureLevel: "@internal" },
   });
   const setup = "setup or metadata";
@@ -96,6 +96,7 @@ it("keyspaces and transactions", async () => {
     query: (key) => kv.query("kv", key, "get"),
     atomic: (key) => kv.atomic().command(space, key, set).commit(),
     transaction: (key) => kv.transaction((tx) => tx.command(space, key, set)),
+    snapshot: () => kv.snapshot([space], () => undefined),
     keys: () => kv.keys("kv"),
     list: () => kv.list("kv"),
     listKeysInShard: () => kv.listKeysInShard("kv_0"),
@@ -137,6 +138,7 @@ it("the store", async () => {
     ttl: (key) => store.ttl(key),
     atomic: (key) => store.atomic().increment(key).commit(),
     transaction: (key) => store.transaction((tx) => tx.get(key)),
+    snapshot: () => store.snapshot(() => undefined),
     list: () => store.list(),
     entries: () => store.entries(),
     keys: () => store.keys(),

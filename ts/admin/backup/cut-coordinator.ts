@@ -1,4 +1,4 @@
-/** Coordinates the pause of cross-shard transactions that a backup or a keyspace removal needs. */
+/** Coordinates the pause of cross-shard transactions that a backup, snapshot or keyspace removal needs. */
 import { randomUUID } from "node:crypto";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause, within } from "../../base/flow/deadline.ts";
@@ -12,6 +12,7 @@ import {
 import { type DirectoryShard, parseShardName } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Cut, CutHandle, CutKeyspace, CutSource } from "../backup-file/ports.ts";
 import { findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
@@ -34,6 +35,25 @@ interface LedShard extends ListedShard {
 interface PlannedRange extends PinRequest {
   readonly shard: LedShard;
 }
+
+/** A range of a keyspace, which is given by its number, and the node that has pinned it. */
+export interface PinnedRange extends HashRange {
+  readonly keyspace: number;
+  readonly group: number;
+  readonly node: number;
+}
+
+/** Pinned views that cover some keyspaces and hold no partial transaction. */
+export interface SnapshotCut extends CutHandle {
+  readonly ranges: readonly PinnedRange[];
+}
+
+/** Pins a node's part of a cut. */
+type PinStep<Range> = (
+  cut: string,
+  node: number,
+  plan: readonly PlannedRange[],
+) => Promise<Range[]>;
 
 /**
  * Takes cuts. A transaction is partly visible only while one of its shards has an intent, so:
@@ -58,7 +78,7 @@ export class CutCoordinator implements CutSource {
       this.ports.checkFollows();
       const begun = performance.now();
       try {
-        return await this.attempt(keyspaces);
+        return await this.attempt(keyspaces, "backup", (...step) => this.pin(...step));
       } catch (error) {
         if (!(error instanceof RaftKVError) || error.action !== "retry") throw error;
         if (deadline.isOver()) throw this.explain(error);
@@ -67,6 +87,23 @@ export class CutCoordinator implements CutSource {
       await pause(BACKUP_OWNER_POLL_MS + performance.now() - begun, this.signal);
       this.signal?.throwIfAborted();
     }
+  }
+
+  /** Makes one attempt to pin keyspaces for the snapshots of some processes. @throws `NO_LEADER` */
+  async pinViews(
+    keyspaces: readonly { readonly name: string; readonly number: number }[],
+    holders: readonly number[],
+  ): Promise<SnapshotCut> {
+    this.ports.checkFollows();
+    const numbers = new Map(keyspaces.map(({ name, number }) => [name, number]));
+    const whole = keyspaces.map((keyspace) => ({ ...keyspace, lost: [] }));
+    return this.attempt(whole, "snapshot", async (cut, node, plan) => {
+      const groups = [...new Set(plan.map(({ group }) => group))];
+      await this.ports.cuts.run(node, "pinViews", cut, groups, holders);
+      return plan.map(({ shard, group, start, end }) => {
+        return { keyspace: numbers.get(shard.keyspace) as number, group, node, start, end };
+      });
+    });
   }
 
   async renew({ id, nodes }: CutHandle): Promise<void> {
@@ -119,18 +156,24 @@ export class CutCoordinator implements CutSource {
     }
   }
 
-  private async attempt(keyspaces: readonly CutKeyspace[]): Promise<Cut> {
+  private async attempt<Range>(
+    keyspaces: readonly CutKeyspace[],
+    work: "backup" | "snapshot",
+    pin: PinStep<Range>,
+  ): Promise<CutHandle & { readonly ranges: Range[] }> {
     const { ports } = this;
-    const listed = keyspaces.map((keyspace) => this.listShards(keyspace));
+    const listed = keyspaces.map((keyspace) => this.listShards(keyspace, work));
     const led = await Promise.all(listed.map((shards) => this.locate(shards)));
     const handle = newHandle(led.flat());
+    const purpose = work === "snapshot" && led.flat().length === 1 ? "snapshot of one shard" : work;
     try {
-      const replies = await Promise.all(this.pauseAll(handle, led.flat(), "backup"));
+      const replies = await Promise.all(this.pauseAll(handle, led.flat(), purpose));
       const paused = new Map(replies.flat().map((shard) => [shard.group, shard]));
       // An intent whose home shard is lost never finishes.
       if (keyspaces.every(({ lost }) => lost.length === 0)) checkDrained(led.flat(), paused);
       const plan = keyspaces.flatMap((keyspace, at) => planRanges(keyspace, led[at] ?? [], paused));
-      const ranges = await Promise.all(handle.nodes.map((node) => this.pin(handle, node, plan)));
+      const planOf = (node: number) => plan.filter(({ shard }) => shard.node === node);
+      const ranges = await Promise.all(handle.nodes.map((it) => pin(handle.id, it, planOf(it))));
       await Promise.all(handle.nodes.map((node) => ports.cuts.run(node, "confirm", handle.id)));
       return { ...handle, ranges: ranges.flat() };
     } catch (error) {
@@ -140,9 +183,12 @@ export class CutCoordinator implements CutSource {
   }
 
   /** After a recovery the directory may predate a split, whose new shard only the fleet lists. */
-  private listShards(keyspace: CutKeyspace): (ListedShard & { readonly isOptional?: true })[] {
+  private listShards(
+    keyspace: CutKeyspace,
+    work: "backup" | "snapshot" = "backup",
+  ): (ListedShard & { readonly isOptional?: true })[] {
     const { name, lost } = keyspace;
-    const shards = routedShards(findRegistered(this.ports, keyspace, "backup"));
+    const shards = routedShards(findRegistered(this.ports, keyspace, work));
     const fleet = this.ports.fleet();
     const unlisted = (fleet.lost.size === 0 ? [] : fleet.groups.values()).flatMap((group) => {
       const { keyspace: owner, start = 0 } = parseShardName(group.name) ?? {};
@@ -171,8 +217,7 @@ export class CutCoordinator implements CutSource {
     });
   }
 
-  private async pin({ id }: CutHandle, node: number, plan: readonly PlannedRange[]) {
-    const own = plan.filter(({ shard }) => shard.node === node);
+  private async pin(id: string, node: number, own: readonly PlannedRange[]) {
     const requests = own.map(({ group, start, end }) => ({ group, start, end }));
     const scans = await this.ports.cuts.run(node, "pin", id, requests);
     return scans.map((scan, at) => {

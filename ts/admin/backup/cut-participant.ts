@@ -1,20 +1,26 @@
-/** A shard leader's part in a backup cut. */
+/** A shard leader's part in the cut of a backup or a snapshot. */
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { CUT_DRAIN_MS, CUT_PAUSE_MS } from "../../base/limits.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Host } from "../../replica/host/host.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
 import { readStoredTransactions } from "../../shard/format/transactions.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { snapshotTime } from "../../shard/leader/read/reads.ts";
 import type { Pause } from "../../shard/leader/transactions/pauses.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
+import { SnapshotPins } from "./snapshot-pins.ts";
 
 const CALL = "backup.cut";
 
-/** A pause for a removal also stops transactions within a shard, and waits for commit records. */
-export type Purpose = "backup" | "removal";
+/**
+ * A pause for a removal also stops transactions within a shard, and waits for commit records. A
+ * snapshot of one shard cannot see half a transaction, so it stops none.
+ */
+export type Purpose = "backup" | "removal" | "snapshot" | "snapshot of one shard";
 
 /** A paused shard and its range. */
 export interface PausedShard extends HashRange {
@@ -28,17 +34,27 @@ interface Steps {
   /** Pauses cross-shard transactions and waits for those in flight. */
   pause(cut: string, groups: readonly number[], purpose: Purpose): Promise<PausedShard[]>;
   pin(cut: string, ranges: readonly PinRequest[]): Promise<OpenedScan[]>;
+  /** Pins views for the snapshots of some processes, instead of scans. */
+  pinViews(cut: string, groups: readonly number[], holders: readonly number[]): Promise<void>;
   /** Ends the pause. @throws `NO_LEADER` if it was interrupted on any shard */
   confirm(cut: string): Promise<void>;
   /** Restarts the idle timeout of the pinned scans. */
   renew(cut: string): Promise<void>;
-  /** Ends the pause and closes the scans. */
+  /** Ends the pause and closes the scans or views. */
   release(cut: string): Promise<void>;
 }
+
+const NO_PAUSE: Pause = {
+  drained: Promise.resolve(true),
+  isHeld: () => true,
+  release: () => undefined,
+};
 
 interface NodePause {
   readonly purpose: Purpose;
   readonly holds: ReadonlyMap<number, Pause>;
+  /** For a snapshot, the time of each shard. */
+  readonly times: ReadonlyMap<number, number>;
   readonly timer: NodeJS.Timeout;
   shards: readonly PausedShard[];
 }
@@ -48,6 +64,7 @@ interface ParticipantContext {
   readonly calls: NodeRpc;
   readonly engine: NativeEngine;
   readonly backupScans: BackupScans;
+  readonly settings: { readonly memory: number };
 }
 
 /**
@@ -55,6 +72,7 @@ interface ParticipantContext {
  * if every leader confirms, after all shards were pinned, that it has led and paused throughout.
  */
 export class CutParticipant {
+  readonly pins: SnapshotPins;
   private readonly context: ParticipantContext;
   private readonly node: number;
   private readonly pauses = new Map<string, NodePause>();
@@ -64,17 +82,24 @@ export class CutParticipant {
       this.pauseOf(cut);
       return this.context.backupScans.pin(cut, ranges);
     },
+    pinViews: async (cut, groups, holders) => {
+      const { times } = this.pauseOf(cut);
+      const requests = groups.map((group) => ({ group, now: times.get(group) as number }));
+      if (!this.pins.pin(cut, requests, holders)) throw interrupted();
+    },
     confirm: (cut) => this.confirm(cut),
     renew: async (cut) => this.context.backupScans.renew(cut),
     release: async (cut) => {
       this.resume(cut);
       this.context.backupScans.unpin(cut);
+      this.pins.unpin(cut);
     },
   };
 
   constructor(context: ParticipantContext, node: number) {
     this.context = context;
     this.node = node;
+    this.pins = new SnapshotPins(context);
     context.calls.handle(CALL, ({ step, args }) =>
       this.runLocal(step as keyof Steps, args as unknown[]),
     );
@@ -94,11 +119,12 @@ export class CutParticipant {
   }
 
   /**
-   * Ends the pauses for backups. The peer may be their coordinator, or a node that the coordinator
-   * waits for. Otherwise, this costs the cut one attempt.
+   * Ends the pauses for cuts, and the peer's snapshots. The peer may be a cut's coordinator, or a node
+   * that the coordinator waits for. Otherwise, this costs the cut one attempt.
    */
-  peerLost(): void {
-    for (const [cut, { purpose }] of this.pauses) if (purpose === "backup") this.resume(cut);
+  peerLost(peer: number): void {
+    for (const [cut, { purpose }] of this.pauses) if (purpose !== "removal") this.resume(cut);
+    this.pins.holderGone(peer);
   }
 
   private runLocal(step: keyof Steps, args: readonly unknown[]): unknown {
@@ -113,9 +139,10 @@ export class CutParticipant {
   ): Promise<PausedShard[]> {
     // This also wakes idle shards, before any transaction has to wait for that.
     await this.confirmLeadership(groups);
+    const times = new Map(purpose.startsWith("snapshot") ? await this.timesOf(groups) : []);
     const holds = new Map(groups.map((group) => [group, this.hold(group, purpose)]));
     const timer = setTimeout(() => this.resume(cut), CUT_PAUSE_MS).unref();
-    const pause: NodePause = { purpose, holds, timer, shards: [] };
+    const pause: NodePause = { purpose, holds, times, timer, shards: [] };
     this.pauses.set(cut, pause);
     pause.shards = await Promise.all(
       [...holds].map(async ([group, { drained }]) => {
@@ -155,13 +182,14 @@ export class CutParticipant {
   }
 
   private hold(group: number, purpose: Purpose): Pause {
+    if (purpose === "snapshot of one shard") return NO_PAUSE;
     const { host, engine } = this.context;
     const machine = host.replica(group)?.machine;
     if (machine instanceof NativeShard) {
       const { transactions } = machine;
-      return purpose === "backup"
-        ? transactions.pause(CUT_PAUSE_MS)
-        : transactions.pauseForRemoval(CUT_PAUSE_MS);
+      return purpose === "removal"
+        ? transactions.pauseForRemoval(CUT_PAUSE_MS)
+        : transactions.pause(CUT_PAUSE_MS);
     }
     // A shard without its module runs no transactions, but may have intents from before,
     // and the module may be bound at any time. It must stay removable.
@@ -172,6 +200,16 @@ export class CutParticipant {
       isHeld: () => engine.shardInfo(group)?.applied === before?.applied,
       release: () => undefined,
     };
+  }
+
+  private timesOf(groups: readonly number[]): Promise<(readonly [group: number, now: number])[]> {
+    const times = groups.map(async (group) => {
+      const machine = this.context.host.replica(group)?.machine;
+      const now = machine instanceof NativeShard ? await snapshotTime(machine) : undefined;
+      if (now === undefined || now instanceof Refusal) throw interrupted();
+      return [group, now] as const;
+    });
+    return Promise.all(times);
   }
 
   private rangeOf(group: number): HashRange {

@@ -152,7 +152,8 @@ function chargeAnswer(result: Result, time: number, budget: ReplyBudget): WireAn
   return work > READ_WEIGHT_MIN ? [0, packed, work] : [0, packed];
 }
 
-function tooLong(bytes: number): Refusal {
+/** The refusal for an answer that no message can carry. */
+export function tooLong(bytes: number): Refusal {
   const most = `at most ${ANSWER_BYTES_MAX} can be sent to another node. Make the query return less data`;
   return new Refusal("QUERY_FAILED", `the answer takes ${bytes} bytes, and ${most}`);
 }

@@ -10,6 +10,7 @@ import {
   validateInput,
 } from "../../base/validation.ts";
 import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
+import { SNAPSHOT_MS_MAX } from "../../calls/read/snapshot-reads.ts";
 import type { TransactionSettings } from "../../calls/transactions/run.ts";
 
 /** Highest retry count accepted in call options. */
@@ -56,6 +57,18 @@ export interface TransactionOptions {
   readonly id?: string | undefined;
 }
 
+/** Options of one snapshot. */
+export interface SnapshotOptions {
+  /** The time for all runs of the callback, in milliseconds. Default 60,000; at most an hour. */
+  readonly timeout?: number | undefined;
+  /** Aborts the snapshot. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Validated `SnapshotOptions`. */
+export interface SnapshotSettings extends Pick<CallSettings, "timeout" | "signal" | "trace"> {}
+
+const SNAPSHOT_TIMEOUT_MS = 60_000;
 const TRANSACTION_TIMEOUT_MS = 10_000;
 const TRANSACTION_NAMES = ["timeout", "signal", "id"] as const;
 
@@ -108,6 +121,16 @@ export function resolveTransactionOptions(
       signal,
       id,
     };
+  });
+}
+
+/** Validates a snapshot's options and adds defaults. @throws `INVALID_OPTION` */
+export function resolveSnapshotOptions(options: SnapshotOptions = {}): SnapshotSettings {
+  return validateInput("INVALID_OPTION", "The options of a snapshot", () => {
+    const { timeout, signal } = complete(options, ["timeout", "signal"]);
+    if (timeout > SNAPSHOT_MS_MAX)
+      throw invalidOption("timeout", timeout, `at most ${SNAPSHOT_MS_MAX} milliseconds`);
+    return { timeout: options.timeout === undefined ? SNAPSHOT_TIMEOUT_MS : timeout, signal };
   });
 }
 

@@ -13,7 +13,9 @@ import {
   type CallSettings,
   callError,
   DEFAULT_CALL,
+  failingIteration,
   mayThrow,
+  OWN_CALL,
   refuse,
 } from "../../calls/call.ts";
 import {
@@ -69,6 +71,8 @@ import type { IndexesOf, IndexOf, SelectedKey } from "./keyspace-types.ts";
 
 /** The node or client that the API acts on. */
 export type NodeOrClient = NodeLifecycle | ClientConnection;
+
+type Entries = AsyncGenerator<ListEntry<unknown, unknown>, void, undefined>;
 
 const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
 
@@ -313,7 +317,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     return this.callLater("refuseCommand", call, (rest) => this.send(ownKey, argument, rest, true));
   }
 
-  private sendQuery(
+  /** @internal */
+  protected sendQuery(
     key: K,
     arg: Query,
     call: CallSettings,
@@ -385,7 +390,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     try {
       const service = await this.endpoint.access();
       await this.findWithShards(DEFAULT_CALL);
-      yield* service.keys(this.name) as AsyncGenerator<K & Key, void, undefined>;
+      yield* service.keys(this.name, this.scanning(OWN_CALL)) as AsyncGenerator<
+        K & Key,
+        void,
+        undefined
+      >;
     } catch (error) {
       fail(error);
       throw error;
@@ -481,9 +490,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     });
   }
 
-  private iterate(
-    plan: () => ListPlan,
-  ): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+  private iterate(plan: () => ListPlan): Entries {
     try {
       return this.pagesFrom(plan());
     } catch (error) {
@@ -491,9 +498,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     }
   }
 
-  private async *pagesFrom(
-    first: ListPlan,
-  ): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
+  private async *pagesFrom(first: ListPlan): Entries {
     let plan = first;
     // Pages start small, in case the caller leaves the loop early.
     for (let [left, size] = [plan.limit, LIST_ENTRIES_DEFAULT]; left > 0; size *= 2) {
@@ -512,11 +517,21 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
 
   private async sendPage(plan: ListPlan): Promise<MergedPage> {
     const service = await this.endpoint.access();
+    const call = await this.prepareScan(plan.call);
+    return service.list(this.name, { ...plan, call }).catch((error) => this.listingFailed(error));
+  }
+
+  private async prepareScan(call: CallSettings): Promise<CallSettings> {
     const gateway = this.initializedGateway();
     const lookup = routesLookup(gateway, this.name);
-    const call = await continueAfter(gateway.core, lookup, plan.call, (rest) => rest);
+    const rest = await continueAfter(gateway.core, lookup, call, (it) => it);
     this.find();
-    return service.list(this.name, { ...plan, call }).catch((error) => this.listingFailed(error));
+    return this.scanning(rest);
+  }
+
+  /** @internal The settings with which a scan is sent. A snapshot redirects it. */
+  protected scanning(call: CallSettings): CallSettings {
+    return call;
   }
 
   /** Counts the failure like a query's. A store responds to `NOT_ORDERED` by building its index. */
@@ -577,10 +592,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   private async sendSelection(action: "count" | "clear", plan: SelectionPlan): Promise<number> {
     if (action === "clear") await this.afterEarlierCalls(plan.call);
     const service = await this.endpoint.access();
-    const gateway = this.initializedGateway();
-    const lookup = routesLookup(gateway, this.name);
-    const call = await continueAfter(gateway.core, lookup, plan.call, (rest) => rest);
-    this.find();
+    const call = await this.prepareScan(plan.call);
     const result = service.select(action, this.name, { ...plan, call });
     return action === "count" ? result.catch((error) => this.listingFailed(error)) : result;
   }
@@ -706,14 +718,16 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     }
   }
 
+  /** @internal Resolves the keyspace for a transaction or snapshot of `endpoint`. */
+  findFor(endpoint: NodeOrClient, work: "transaction" | "snapshot"): LocalKeyspace {
+    if (endpoint === this.endpoint) return this.find();
+    const message = `keyspace ${this.name} was opened on another node or client. Start the ${work} there, or open the keyspace here`;
+    throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: this.name });
+  }
+
   /** @internal Validates a call in a transaction of `endpoint`, and describes the keyspace. */
   planCall(endpoint: NodeOrClient, isCommand: boolean, arg: unknown): PlannedKeyspace {
-    const { name } = this;
-    if (endpoint !== this.endpoint) {
-      const message = `keyspace ${name} was opened on another node or client. Start the transaction there, or open the keyspace here`;
-      throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: name });
-    }
-    const { number, checks, module } = this.find();
+    const { name, number, checks, module } = this.findFor(endpoint, "transaction");
     checks?.[isCommand ? "commands" : "queries"].check(arg);
     const settings = endpoint.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
     const rank = DURABILITY_RANK[settings?.durability ?? "fsync"];
@@ -772,21 +786,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     if (this.endpoint.isClient) this.endpoint.remote().checkCallable(this.name);
     const local = keyspaces.get(this.name);
     if (local.number < 0) {
-      throw (
-        local.absence() ??
-        new RaftKVError("NO_SUCH_KEYSPACE", `there is no keyspace ${this.name}`, {
-          keyspace: this.name,
-          outcome: "not applied",
-        })
-      );
+      const message = `there is no keyspace ${this.name}`;
+      const details = { keyspace: this.name, outcome: "not applied" } as const;
+      throw local.absence() ?? new RaftKVError("NO_SUCH_KEYSPACE", message, details);
     }
     this.local = local;
     this.owner = keyspaces;
     return local;
   }
-}
-
-/** An iteration that fails at its first step. */
-async function* failingIteration(error: unknown): AsyncGenerator<never, void, undefined> {
-  yield Promise.reject(error);
 }

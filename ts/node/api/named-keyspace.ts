@@ -9,6 +9,8 @@ import { Keyspace, type NodeOrClient } from "./keyspace.ts";
 
 type Kind = "command" | "query";
 
+type CallTarget = Pick<Keyspace<unknown, unknown, unknown, unknown, unknown>, Kind>;
+
 const AT = {
   usage: "keyspace.at(key)",
   count: 1,
@@ -26,8 +28,13 @@ export class NamedKeyspace extends Keyspace<unknown, unknown, unknown, unknown, 
   }
 
   at(key: unknown, ...surplus: unknown[]): object {
+    return this.methodsOf(this, key, surplus);
+  }
+
+  /** Like `at`, with methods that call another handle to this keyspace. */
+  methodsOf(target: CallTarget, key: unknown, surplus: readonly unknown[]): object {
     if (surplus.length > 0) checkArguments([key, ...surplus], AT);
-    return new this.Methods(this, typeof key === "object" ? ownKey(key) : key);
+    return new this.Methods(target, typeof key === "object" ? ownKey(key) : key);
   }
 }
 
@@ -42,10 +49,10 @@ function ownKey(key: unknown): unknown {
 
 /** The functions of one key. Its own members are private, so that a function can have any name. */
 class KeyMethods {
-  readonly #keyspace: NamedKeyspace;
+  readonly #keyspace: CallTarget;
   readonly #key: unknown;
 
-  constructor(keyspace: NamedKeyspace, key: unknown) {
+  constructor(keyspace: CallTarget, key: unknown) {
     this.#keyspace = keyspace;
     this.#key = key;
   }

@@ -28,7 +28,9 @@ import {
   type CallOptions,
   type CommandOptions,
   resolveCallOptions,
+  resolveSnapshotOptions,
   resolveTransactionOptions,
+  type SnapshotOptions,
   type TransactionOptions,
 } from "../../config/options/call-options.ts";
 import {
@@ -68,6 +70,7 @@ import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 import type { WithIndexes } from "./keyspace-types.ts";
 import { NamedKeyspace } from "./named-keyspace.ts";
+import { planSnapshot, type Snapshot, type SnapshotSource } from "./snapshot.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";
 import { AtomicOperation, type NoResults, Transaction } from "./transactions.ts";
 
@@ -83,40 +86,6 @@ export type GivenModule<Module, K, Calls, Plain> = (
   | PlainModule<Plain>
 ) &
   KeyRefusal<K>;
-
-/**
- * The type of the handle that `openKeyspace` returns for a module.
- *
- * @example
- * ```ts
- * const sell = (sales: KeyspaceOf<typeof Counter>) => sales.at("today").add(1);
- * ```
- */
-export type KeyspaceOf<Module> =
-  Module extends ValuePerKey<
-    infer Value,
-    infer K,
-    infer Command,
-    infer Ret,
-    infer Query,
-    infer QueryRet
-  >
-    ? (Module extends CalledAs<infer Calls> ? Calls : unknown) &
-        Keyspace<K, Command, Ret, Query, QueryRet, Value>
-    : never;
-
-/** The type of a hook for a module. */
-export type HookOf<Module> =
-  Module extends ValuePerKey<
-    infer Value,
-    infer K,
-    infer Command,
-    infer Ret,
-    infer Query,
-    infer QueryRet
-  >
-    ? LeaderHook<Value, K, Command, Ret, Query, QueryRet>
-    : never;
 
 /**
  * Manages keyspaces, and runs commands and queries on their keys.
@@ -572,6 +541,36 @@ export class RaftKVFunctions {
       const settings = resolveTransactionOptions(options);
       const result = endpoint.traced(COMMAND_TRACES, "transaction", {}, settings, run);
       return endpoint.delays.follow(result) as Promise<Result>;
+    } catch (error) {
+      return refuse(error);
+    }
+  }
+
+  /**
+   * Reads keyspaces while writes continue. The view never changes, has every write that was
+   * acknowledged before the call, and has each transaction whole or not at all.
+   *
+   * @param keyspaces - The handles, names or stores that the callback reads.
+   * @param callback - Reads through `view`. It runs again on a new snapshot if a member fails.
+   * @param options - Total timeout and abort signal.
+   * @returns The callback's result.
+   * @throws `SNAPSHOT_EXPIRED` if the snapshot exceeds its timeout or its share of memory.
+   * @throws The callback's exception, `NO_LEADER`, `OVERLOADED` or `UPGRADE_REQUIRED`.
+   * @example
+   * ```ts
+   * await RaftKV.snapshot([counters], (view) => view.keyspace(counters).count());
+   * ```
+   */
+  snapshot<Result>(
+    keyspaces: readonly SnapshotSource[],
+    callback: (view: Snapshot) => Result | PromiseLike<Result>,
+    options?: SnapshotOptions,
+  ): Promise<Result> {
+    try {
+      const run = planSnapshot(this.transactions, keyspaces, callback);
+      const { endpoint } = this;
+      const settings = resolveSnapshotOptions(options);
+      return endpoint.delays.follow(endpoint.traced(QUERY_TRACES, "snapshot", {}, settings, run));
     } catch (error) {
       return refuse(error);
     }

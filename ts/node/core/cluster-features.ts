@@ -79,6 +79,13 @@ export class ClusterFeatures {
     return this.supported.level >= level || this.isEnabled(level);
   }
 
+  /** @throws `UPGRADE_REQUIRED` unless every member has a level */
+  checkSupported(level: number): void {
+    if (this.isSupported(level)) return;
+    this.ports.missed();
+    throw upgradeRequired(nodesBlocking([...this.core.fleet.nodes.values()], level));
+  }
+
   /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */
   isEnabled(level: number): boolean {
     return this.confirmed >= level || enabledFeatureLevel(this.core.fleet) >= level;

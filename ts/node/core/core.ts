@@ -509,6 +509,7 @@ export class Core implements NodeContext, HostListener {
     this.replicaRepair.stop();
     this.diskChecks.stop();
     this.backupScans.stop();
+    this.cuts.pins.stop();
     this.spool.clear();
     this.feed?.close();
     const lastReport = this.reporter?.close();
@@ -569,7 +570,7 @@ export class Core implements NodeContext, HostListener {
     if (state === "down") {
       this.cluster.addresses.scheduleCleanup();
       this.groups.peerLost();
-      this.cuts.peerLost();
+      this.cuts.peerLost(node);
     }
     if (state !== "up") this.reads.waits.wakeAll();
     this.feed?.missed();

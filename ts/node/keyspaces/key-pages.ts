@@ -68,10 +68,14 @@ export class KeyPages {
    * Yields the pages that cover a range. Each page waits for an event-loop turn on two nodes, so
    * pages grow when those loops are busy.
    */
-  async *pages(keyspace: KeyspaceEntry, range: HashRange): AsyncGenerator<KeysReply | undefined> {
+  async *pages(
+    keyspace: KeyspaceEntry,
+    range: HashRange,
+    call: CallSettings = OWN_CALL,
+  ): AsyncGenerator<KeysReply | undefined> {
     for (let [from, limit] = [range.start, KEYS_PAGE]; from < range.end; ) {
       const begun = performance.now();
-      const page = await this.from(keyspace, from, limit);
+      const page = await this.from(keyspace, from, limit, call);
       const slowness = (performance.now() - begun) / KEYS_PAGE_MS;
       yield page;
       if (page === undefined) return;
@@ -81,11 +85,16 @@ export class KeyPages {
   }
 
   /** Reads about `limit` keys from one shard, starting at hash `from`. */
-  async from(keyspace: KeyspaceEntry, from: number, limit: number): Promise<KeysReply | undefined> {
+  async from(
+    keyspace: KeyspaceEntry,
+    from: number,
+    limit: number,
+    call: CallSettings = OWN_CALL,
+  ): Promise<KeysReply | undefined> {
     // Local pages resolve immediately and would starve the event loop.
     await scheduler.yieldIfDue();
     const request = encodeValue(shardRead.keys(from, limit));
-    const reply = await this.readOwner(keyspace, from, request, OWN_CALL, PAGE_WAIT_MS);
+    const reply = await this.readOwner(keyspace, from, request, call, PAGE_WAIT_MS);
     return reply && (decodeValue(reply) as KeysReply);
   }
 
@@ -97,6 +106,10 @@ export class KeyPages {
     call: CallSettings,
     timeoutMs: number,
   ): Promise<Uint8Array | undefined> {
+    if (call.snapshot !== undefined)
+      return call.snapshot
+        .read(keyspace, hash, request, call)
+        .then((it) => (it as EncodedResult).bytes);
     const attempts = new ReadAttempts();
     const reading = this.seek(attempts, keyspace, hash, request, call, timeoutMs);
     return this.core.reads.counted(reading, attempts);

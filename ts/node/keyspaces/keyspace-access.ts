@@ -7,7 +7,7 @@ import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition
 import { HASH_END, KEYS_PAGE } from "../../base/limits.ts";
 import { SplitMergePolicy } from "../../base/policy.ts";
 import { describeInput } from "../../base/validation.ts";
-import type { CallSettings } from "../../calls/call.ts";
+import { type CallSettings, OWN_CALL } from "../../calls/call.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
@@ -24,6 +24,7 @@ import { KeyPages } from "./key-pages.ts";
 import { Listing, type MergedPage } from "./listing.ts";
 import type { LocalKeyspaces } from "./local-keyspaces.ts";
 import { Selections } from "./selection.ts";
+import { Snapshots } from "./snapshots.ts";
 
 /** A leader of 0.4.0 would ignore the bounds of a bulk command, and run it on every key. */
 const BULK_BOUNDS_LEVEL = 4;
@@ -37,6 +38,7 @@ interface PlacedShard {
 /** Lists keyspaces, shards and keys, and runs bulk commands, using the local directory state. */
 export abstract class KeyspaceAccess {
   readonly indexes: DeclaredIndexes;
+  readonly snapshots: Snapshots;
   protected readonly core: Core;
   protected readonly keyspaces: LocalKeyspaces;
   private readonly bulkCommands: BulkCommands;
@@ -47,6 +49,7 @@ export abstract class KeyspaceAccess {
   protected constructor(core: Core, keyspaces: LocalKeyspaces) {
     this.core = core;
     this.keyspaces = keyspaces;
+    this.snapshots = new Snapshots(core);
     this.bulkCommands = new BulkCommands(core, (name) => this.missing(name));
     this.pages = new KeyPages(core, (keyspace) => this.isGone(keyspace));
     this.listing = new Listing(core, this.pages, {
@@ -118,10 +121,10 @@ export abstract class KeyspaceAccess {
   }
 
   /** Every key of a keyspace in hash order, following splits and merges. */
-  async *keys(name: string): AsyncGenerator<Key, void, undefined> {
+  async *keys(name: string, call: CallSettings = OWN_CALL): AsyncGenerator<Key, void, undefined> {
     const entry = this.entry(name);
     if (entry === undefined) throw this.missing(name);
-    for await (const page of this.pages.pages(entry, { start: 0, end: HASH_END })) {
+    for await (const page of this.pages.pages(entry, { start: 0, end: HASH_END }, call)) {
       if (page === undefined) throw this.missing(name);
       for (let at = 0; at < page.keys.length; at += KEYS_PAGE) {
         await scheduler.yieldIfDue();

@@ -55,6 +55,7 @@ import type { StoredOptions } from "./open-request.ts";
 import { PolicyAdoption } from "./policy-adoption.ts";
 import { ShardOptions } from "./shard-options.ts";
 import { waitForMinShards, waitUntilOnDisk, waitUntilServing } from "./shard-waits.ts";
+import { SnapshotCuts } from "./snapshot-cuts.ts";
 import { ThresholdChecks } from "./threshold-checks.ts";
 
 /** Default replicas per shard. */
@@ -123,6 +124,12 @@ export class KeyspaceService extends KeyspaceAccess {
       ...crowdedExplicitShards(core, service.ports.directory()),
     ];
     core.reports.copyProgress = () => service.executor?.progress();
+    service.snapshots.ownCuts = new SnapshotCuts({
+      calls: core.calls,
+      coordinator: new CutCoordinator(new NodeAdminPorts(core, keyspaces, async () => service)),
+      entry: (name) => service.entry(name),
+      catchUp: () => service.catchUp(),
+    });
     service.lead(replica.leading);
     service.reporter.start();
     await service.hosted.bindAll();

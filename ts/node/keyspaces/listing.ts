@@ -274,13 +274,21 @@ export class Listing {
     return count;
   }
 
-  /** Fails if a shard has dropped the index, after updating the directory that still listed it. */
+  /**
+   * Fails if a shard has dropped the index, after updating the directory that still listed it. A
+   * snapshot never gains an index, so it is taken again once the build is complete.
+   */
   async checkExists(
-    { name: keyspace }: KeyspaceEntry,
+    entry: KeyspaceEntry,
     index: StoredIndex | undefined,
     { isDropped }: IndexedReply,
     call: CallSettings,
   ): Promise<void> {
+    const keyspace = entry.name;
+    if (call.snapshot !== undefined) {
+      const error = stillBuilding(keyspace, index);
+      throw (await this.waitUntilIndexed(entry, index)) ? call.snapshot.lose(error) : error;
+    }
     if (index === undefined || !isDropped) return;
     await this.directory.catchUp(call);
     const message = `the index ${index.name} of keyspace ${keyspace} has been dropped. Declare it again to rebuild it`;

@@ -44,6 +44,11 @@ export class StoreListing {
     this.buildIndex = buildIndex;
   }
 
+  /** The same calls on a snapshot of the keyspace. */
+  on(keyspace: StoreKeyspace, lifecycle: StoreLifecycle): StoreListing {
+    return new StoreListing(keyspace, lifecycle, this.buildIndex);
+  }
+
   /** @param args - The arguments of `Store.list`. */
   page(args: ArrayLike<unknown>): Promise<ListPage<Key, unknown>> {
     return this.lifecycle.run(() => {

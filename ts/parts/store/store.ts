@@ -1,6 +1,7 @@
 /** The plain key-value store. */
 
 import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
+import { Snapshot } from "../../node/api/snapshot.ts";
 import type {
   AtomicOperation,
   CallOptions,
@@ -13,15 +14,17 @@ import type {
   ListPage,
   NoResults,
   RaftKVFunctions,
+  SnapshotOptions,
   Transaction,
   TransactionOptions,
   WatchOptions,
 } from "../../node/core-api.ts";
 import { StoreAtomicOperation } from "./atomic.ts";
-import { closedError, type StoreLifecycle } from "./lifecycle.ts";
+import { closedError, StoreLifecycle } from "./lifecycle.ts";
 import type { StoreListing, StoreListOptions } from "./listing.ts";
 import { allWritten, listOf } from "./many.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
+import { readsOf, type StoreSnapshot } from "./snapshot.ts";
 import { StoreIndex } from "./store-index.ts";
 import { StoreTransaction } from "./transaction.ts";
 import { type StoreWatch, watchUntilClosed } from "./watch.ts";
@@ -91,6 +94,11 @@ export class Store<Value = unknown> implements AsyncDisposable {
   get kv(): RaftKVFunctions {
     this.lifecycle.shareNode();
     return this.functions;
+  }
+
+  /** @internal The keyspace that `kv.snapshot` pins for this store. */
+  get snapshotKeyspace(): StoreKeyspace {
+    return this.keyspace;
   }
 
   /**
@@ -371,6 +379,41 @@ export class Store<Value = unknown> implements AsyncDisposable {
   }
 
   /**
+   * Reads the store while writes continue, with the guarantees of `RaftKV.snapshot`.
+   *
+   * @param callback - Reads through `view`. It runs again on a new snapshot if a member fails.
+   * @param options - Total timeout and abort signal.
+   * @returns The callback's result.
+   * @throws The callback's error, or the errors of `RaftKV.snapshot`.
+   * @example
+   * ```ts
+   * const [carts, orders] = await store.snapshot((view) =>
+   *   Promise.all([view.count({ prefix: ["carts"] }), view.count({ prefix: ["orders"] })]),
+   * );
+   * ```
+   */
+  snapshot<Result>(
+    callback: (view: StoreSnapshot<Value>) => Result | PromiseLike<Result>,
+    options?: SnapshotOptions,
+  ): Promise<Result> {
+    return this.lifecycle.run(() => {
+      if (typeof callback !== "function") {
+        throw invalidOption("The callback", callback, "a function such as async (view) => { ... }");
+      }
+      const run = (view: Snapshot) => callback(this.pinnedBy(view));
+      return this.functions.snapshot([this.keyspace], run, options);
+    });
+  }
+
+  /**
+   * Joins a snapshot that also includes other stores or keyspaces.
+   *
+   * @param view - The callback's argument in `kv.snapshot` of the store's node or client.
+   * @returns This store's reads, as of that snapshot.
+   * @throws `INVALID_ARGUMENT` if the snapshot does not include this store, or `CLOSED`.
+   */
+  in(view: Snapshot): StoreSnapshot<Value>;
+  /**
    * Joins a transaction that also uses other stores or keyspaces.
    *
    * @param tx - The callback's argument in `kv.transaction` of the store's node or client.
@@ -384,7 +427,12 @@ export class Store<Value = unknown> implements AsyncDisposable {
    * });
    * ```
    */
-  in(tx: Transaction): StoreTransaction<Value> {
+  in(tx: Transaction): StoreTransaction<Value>;
+  in(tx: Transaction | Snapshot): StoreTransaction<Value> | StoreSnapshot<Value> {
+    if (tx instanceof Snapshot) {
+      if (this.lifecycle.isClosed) throw closedError();
+      return this.pinnedBy(tx);
+    }
     if (typeof tx?.query !== "function" || "commit" in tx) {
       throw invalidOption("The transaction", tx, "the argument of a kv.transaction callback");
     }
@@ -546,6 +594,13 @@ export class Store<Value = unknown> implements AsyncDisposable {
   /** Closes the store at the end of an `await using` block. */
   [Symbol.asyncDispose](): Promise<void> {
     return this.close();
+  }
+
+  /** Its reads have their own lifecycle, so that `close` lets the callback finish. */
+  private pinnedBy(view: Snapshot): StoreSnapshot<Value> {
+    const [keyspace, lifecycle] = [view.pin(this.keyspace) as StoreKeyspace, new StoreLifecycle()];
+    const listing = this.listing.on(keyspace, lifecycle);
+    return readsOf(new Store<Value>(this.functions, keyspace, lifecycle, listing));
   }
 
   private write<T>(key: Key, command: StoreCommand, options?: StoreWriteOptions): Promise<T> {

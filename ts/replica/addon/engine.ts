@@ -256,6 +256,7 @@ const ASYNC_METHODS: Readonly<Record<Exclude<AsyncName, keyof OpenEngine>, true>
   addToRebuild: true,
   bindGroup: true,
   breakGroup: true,
+  bytesRetained: true,
   callAddress: true,
   callNode: true,
   changeMembers: true,
@@ -291,8 +292,12 @@ const PAGE_METHODS: readonly string[] = [
   "currentRecords",
   "currentRecordsWithin",
   "listShard",
+  "listView",
+  "selectInView",
   "selectKeys",
   "shardKeys",
+  "viewKeys",
+  "viewRecord",
 ] satisfies (keyof ForwardedMethods)[];
 
 /** Gives `OpenEngine` each method of the addon that it lacks, with the errors converted. */

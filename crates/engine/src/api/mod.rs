@@ -5,6 +5,7 @@ mod fault_injection;
 mod groups;
 mod inspection;
 mod networking;
+mod pins;
 mod read_leases;
 mod removals;
 mod shards;

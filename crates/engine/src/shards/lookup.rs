@@ -1,9 +1,9 @@
-//! Key lookups in a native shard.
+//! Key lookups in a native shard, and the views that snapshot reads look keys up in.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_kv_state::{Lookup, ReadMode, Record, TrackedRecord, Unreadable};
+use raft_kv_state::{Lookup, ReadMode, Record, Shard, TrackedRecord, Unreadable};
 
 use super::NativeShard;
 
@@ -36,6 +36,14 @@ impl NativeShard {
         let (applied, lookup) = (state.applied, state.shard.seek_owned(key)?);
         drop(state);
         Some((applied, lookup.try_record()?))
+    }
+
+    /// Pins distinct shards at one instant, or returns `None` if any is not loaded. Only the host's
+    /// thread calls this, and nothing else holds two of these locks, so their order does not matter.
+    pub(crate) fn pin_all(shards: &[&Self]) -> Option<Vec<Shard>> {
+        let states: Vec<_> = shards.iter().map(|it| it.state.lock()).collect();
+        let are_loaded = shards.iter().all(|it| it.is_loaded());
+        are_loaded.then(|| states.iter().map(|it| it.shard.pin()).collect())
     }
 
     /// Whether a transaction may be changing the key. Returns `true` instead of blocking.

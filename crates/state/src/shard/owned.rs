@@ -1,8 +1,8 @@
-//! Paginated scans of a shard's owned records.
+//! Point-in-time views and paginated scans of a shard's owned records.
 
 use raft_kv_routing::HashRange;
 
-use crate::table::{DamageFlag, Record, Scan, Unreadable, overlay};
+use crate::table::{DamageFlag, OrderedIndex, Record, Scan, Unreadable, overlay};
 
 use super::Shard;
 
@@ -70,6 +70,33 @@ fn merged_page(
 }
 
 impl Shard {
+    /// A view of the keys and indexes that no later write affects. Unlike a clone, it retains no
+    /// sessions or other state, and shares no cache of deleted keys with this shard.
+    #[must_use]
+    pub fn pin(&self) -> Self {
+        let mut table = self.table.clone();
+        table.for_each_index(OrderedIndex::detach_gaps);
+        Self {
+            hasher: self.hasher,
+            table,
+            damage: self.damage.clone(),
+            ..Self::new("", self.range)
+        }
+    }
+
+    /// Reads a stored key's record as a scan does, expired or not.
+    pub fn read(&self, key: &[u8]) -> Result<Option<Record>, Unreadable> {
+        self.damage
+            .check(self.table.read(self.hasher.hash(key), key))
+    }
+
+    /// Approximate memory of the keys that this view does not share with a newer state. Takes time
+    /// in proportion to the result.
+    #[must_use]
+    pub fn bytes_retained(&self, newer: &Self) -> u64 {
+        self.table.bytes_retained(&newer.table)
+    }
+
     /// Starts a scan at hash `from`, or returns `None` if the shard does not own it. Skips keys
     /// that have expired at `now_ms`; pass 0 to include them. The shard may change during the scan.
     #[must_use]

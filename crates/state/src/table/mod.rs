@@ -10,6 +10,7 @@ mod node;
 mod non_blocking;
 mod ordered;
 mod read_ahead;
+mod retention;
 mod runs;
 mod scan;
 mod span;

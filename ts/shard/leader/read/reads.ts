@@ -232,6 +232,16 @@ function afterWrites<T>(
   return areSettled(shard, keys, now).then<T | Refusal>((it) => (it ? proceed() : expiryPending()));
 }
 
+/**
+ * The time at which a snapshot judges this shard's TTLs, once no write can bring back a key that has
+ * expired by then, and the transactions that hold keys now have finished. Returns a refusal if that
+ * takes too long.
+ */
+export function snapshotTime(shard: ReadShard): MaybePromise<number | Refusal> {
+  const settle = (now: number) => shard.scanAt(now, false, (time) => time);
+  return afterWrites<number | Refusal>(shard, () => true, false, settle);
+}
+
 /** Adds to an empty page of an index for how long no transaction has moved its terms away. */
 function withQuietTime(
   { unique }: ReadShard,
@@ -421,7 +431,8 @@ function readKeys(
   });
 }
 
-function keysOf(page: Buffer, end: number): KeysReply {
+/** Decodes the engine's page of keys. `end` is that of the shard's range. */
+export function keysOf(page: Buffer, end: number): KeysReply {
   const keys: unknown[] = [];
   const reader = new Reader(page, 8);
   for (let left = page.readUInt32LE(4); left > 0; left--) {

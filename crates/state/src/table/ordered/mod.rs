@@ -116,6 +116,11 @@ impl OrderedIndex {
         self.layers = layers.collect();
     }
 
+    /// Gives a clone a cache of its own, so that it never skips keys that the original has deleted.
+    pub(crate) fn detach_gaps(&mut self) {
+        self.gaps = Gaps::default();
+    }
+
     /// Approximate memory used by the keys and tombstones in memory.
     pub(crate) fn bytes(&self) -> u64 {
         self.added.bytes() + self.removed.bytes()

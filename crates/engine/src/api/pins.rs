@@ -1,0 +1,36 @@
+//! Engine methods that pin native shards for snapshot reads.
+
+use raft_kv_state::Shard;
+
+use crate::api::engine::Engine;
+use crate::shards::NativeShard;
+use crate::world;
+
+impl Engine {
+    /// Pins the local replicas of distinct groups at one instant; see [`Shard::pin`]. Returns `None`
+    /// if any is not a loaded native shard.
+    #[must_use]
+    pub fn pin_shards(&self, groups: &[u32]) -> Option<Vec<Shard>> {
+        let mut distinct = groups.to_vec();
+        distinct.sort_unstable();
+        distinct.dedup();
+        if distinct.len() < groups.len() {
+            return None;
+        }
+        let open = groups.iter().map(|&group| self.0.find(group));
+        let open: Vec<_> = open.collect::<Option<_>>()?;
+        let shards = open.iter().map(|it| it.replica.shard.as_ref());
+        NativeShard::pin_all(&shards.collect::<Option<Vec<_>>>()?)
+    }
+
+    /// The memory that only a pinned view keeps alive, given the next `newer` view of its group or
+    /// else the replica.
+    pub async fn bytes_retained(&self, group: u32, view: Shard, newer: Option<Shard>) -> u64 {
+        let open = self.0.find(group);
+        let bytes = world::blocking(move || {
+            let newer = newer.or_else(|| Some(open?.replica.shard.as_ref()?.view().1));
+            newer.map_or(view.bytes(), |newer| view.bytes_retained(&newer))
+        });
+        bytes.await.unwrap_or(0)
+    }
+}
