@@ -6,6 +6,7 @@ import type {
   ChunkBatch,
   ClusterDescription,
   Cut,
+  CutKeyspace,
   CutSource,
   OpenedRange,
   Registration,
@@ -19,7 +20,7 @@ const RENEWAL_INTERVAL_MS: number = BACKUP_IDLE_MS_MAX / 4;
 /** The keys to read. */
 export interface CutSelection {
   readonly cluster: ClusterDescription;
-  readonly keyspaces: readonly Registration[];
+  readonly keyspaces: readonly Omit<CutKeyspace, "lost">[];
   /** Shards that are not read. */
   readonly lost: readonly {
     readonly keyspace: string;
@@ -74,9 +75,10 @@ async function readCut<T>(
   read: (source: BackupSource) => Promise<T>,
 ): Promise<T> {
   const cut = await cuts.take(
-    keyspaces.map(({ name, number }) => ({
+    keyspaces.map(({ name, number, base }) => ({
       name,
       number,
+      ...(base && { base }),
       lost: lost.filter((it) => it.keyspace === name).map(({ start, end }) => ({ start, end })),
     })),
   );

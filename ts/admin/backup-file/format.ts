@@ -76,7 +76,7 @@ export function serializeManifest(view: BackupView): string {
 }
 
 /** The checksum covers the manifest's content, not its whitespace or encoding. */
-export function manifestChecksum(view: BackupView): string {
+export function manifestChecksum(view: object): string {
   return createHash("sha256").update(JSON.stringify(view)).digest("hex");
 }
 

@@ -7,7 +7,7 @@ import { MANIFEST_FILE } from "./format.ts";
 import type { BackupStorage } from "./storage/storage.ts";
 
 /** Time for removing a failed backup, which must not delay the error for long. */
-const CLEANUP_MS_MAX = 5_000;
+export const CLEANUP_MS_MAX = 5_000;
 /** The files of a backup that is running, or whose process was killed. */
 const UNPUBLISHED_FILE = /^\d+-[\w.-]+\.[\da-f]{12}\.entries$/;
 
@@ -81,7 +81,7 @@ export class ObjectDestination implements Destination {
 }
 
 /** Streams a file into one write of the storage, with backpressure. */
-class UploadSink implements FileSink {
+export class UploadSink implements FileSink {
   private readonly upload: (body: AsyncIterable<Uint8Array>) => Promise<unknown>;
   private current: { readonly body: PassThrough; readonly done: Promise<unknown> } | undefined;
   private length = 0;

@@ -3,6 +3,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { toBackupError } from "./common.ts";
 import { backupDamaged, MANIFEST_FILE } from "./format.ts";
+import { type PointSelection, SelectedPoint } from "./points/select.ts";
 import type { EntryChunk } from "./ports.ts";
 import { readChunks, readManifest } from "./reader.ts";
 import { openStorage } from "./storage/open.ts";
@@ -16,12 +17,7 @@ const PROGRESS_BYTES = 1024 * 1024;
 export type CheckOptions = Pick<BackupOptions, "onProgress" | "signal">;
 
 /** Options of `openBackup`. */
-export interface OpenOptions {
-  /** The latest moment, in milliseconds since the epoch, whose state may be opened. */
-  readonly time?: number | undefined;
-  /** Cancels the opening and all later reads. */
-  readonly signal?: AbortSignal | undefined;
-}
+export type OpenOptions = PointSelection;
 
 /** Entries of a backup. */
 export interface SavedChunk extends EntryChunk {
@@ -42,20 +38,28 @@ export interface OpenedBackup {
 }
 
 /**
- * Opens the backup in a directory or at `s3://bucket/prefix`, and reads its manifest.
+ * Opens the backup in a directory or at `s3://bucket/prefix`, and reads its manifest. Where there
+ * are restore points instead, it opens the newest, or the last one up to `time`.
  *
  * @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`, `INVALID_ARGUMENT`, `ABORTED`
  * @throws `NOT_FOUND` if the backup is newer than `time`.
  */
 export async function openBackup(
   location: string,
-  { time, signal }: OpenOptions = {},
+  options: OpenOptions = {},
 ): Promise<OpenedBackup> {
+  const { time, signal } = options;
   const storage = await openStorage(location);
   try {
     const view = await readManifest(storage, signal);
-    if (view === undefined)
-      throw backupDamaged(storage.locate(MANIFEST_FILE), "is missing: there is no backup here");
+    if (view === undefined) {
+      const point = await SelectedPoint.find(storage, options);
+      if (point === undefined)
+        throw backupDamaged(storage.locate(MANIFEST_FILE), "is missing: there is no backup here");
+      return opened(storage, point.view, (keyspace, ending) =>
+        point.chunks(keyspace, ending ?? signal),
+      );
+    }
     if (time !== undefined && Date.parse(view.finishedAt) > time) {
       const message = `the backup in ${storage.location} is from ${view.finishedAt}, after the requested time. Use an earlier backup`;
       throw new RaftKVError("NOT_FOUND", message, { outcome: "not applied" });
@@ -125,7 +129,9 @@ async function readAll(
       keys += chunk.count;
       if (bytes - reportedBytes < PROGRESS_BYTES) continue;
       reportedBytes = bytes;
-      onProgress?.({ step: "check", keyspace: keyspace.name, keys, done: bytes / view.bytes });
+      // A restore point's size is an estimate.
+      const done = Math.min(1, bytes / view.bytes);
+      onProgress?.({ step: "check", keyspace: keyspace.name, keys, done });
     }
   }
 }

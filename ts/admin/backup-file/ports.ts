@@ -79,6 +79,10 @@ export interface OpenedRange {
   readonly overlaps?: boolean;
   /** Whether entries come in hash order. Not set for a legacy shard that 0.4.0 serves. */
   readonly isSorted?: boolean;
+  /** Set if a `ChangeBase` was given: the name of this cut for later ones. `keys` is then exact. */
+  readonly mark?: number;
+  /** Set if the scan has only the changes since that base. A deleted key is a tombstone. */
+  readonly delta?: { readonly isUnchanged: boolean };
 }
 
 /** Encoded entries in the shard transfer format. */
@@ -94,8 +98,20 @@ export interface ChunkBatch extends EntryChunk {
   readonly isLast?: boolean | undefined;
 }
 
+/**
+ * Asks for the changes since an earlier cut. A leader that does not remember it sends the whole
+ * range. Either way, keys that have expired are included until they are deleted.
+ */
+export interface ChangeBase {
+  /** That cut's mark, or 0 for none. */
+  readonly since: number;
+  /** The marks that the shards should go on remembering, beside that of this cut. */
+  readonly kept: readonly number[];
+}
+
 /** A keyspace to include in a cut. */
 export interface CutKeyspace extends Registration {
+  readonly base?: ChangeBase | undefined;
   /** The ranges of lost shards, which are skipped. */
   readonly lost: readonly HashRange[];
 }

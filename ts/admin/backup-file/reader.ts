@@ -28,6 +28,10 @@ import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
 /** Size of a backup's manifest. */
 const BACKUP_DESCRIPTION_BYTES_MAX = 64 * 1024 * 1024;
 
+/** What a file of entries is checked against. */
+export type StoredFile = Pick<BackupKeyspace, "name" | "file" | "bytes" | "sha256" | "keys"> &
+  Partial<Pick<BackupKeyspace, "ranges">>;
+
 /**
  * Reads the manifest, and revokes world access to the backup.
  *
@@ -39,10 +43,32 @@ export async function readManifest(
   signal: AbortSignal | undefined,
 ): Promise<BackupView | undefined> {
   const path = storage.locate(MANIFEST_FILE);
+  const view = await readDocument<BackupView>(storage, MANIFEST_FILE, signal);
+  if (view === undefined) return undefined;
+  if (view.format !== "raft-kv backup" || view.formatVersion !== FORMAT_VERSION) {
+    const message = `${path} has format ${view.formatVersion}, which raft-kv ${view.madeBy} wrote; this version reads format ${FORMAT_VERSION}`;
+    throw new RaftKVError("BACKUP_FAILED", message, { action: "fix" });
+  }
+  if (!isManifest(view)) throw backupDamaged(path, "does not describe a backup");
+  await storage.revokeWorldAccess?.([MANIFEST_FILE, ...view.keyspaces.map(({ file }) => file)]);
+  return view;
+}
+
+/**
+ * Reads a manifest of any kind, and verifies its checksum.
+ *
+ * @returns `undefined` if it does not exist.
+ */
+export async function readDocument<Document>(
+  storage: BackupStorage,
+  name: string,
+  signal: AbortSignal | undefined,
+): Promise<Document | undefined> {
+  const path = storage.locate(name);
   const parts: Uint8Array[] = [];
   let size = 0;
   try {
-    for await (const part of storage.read(MANIFEST_FILE, { signal })) {
+    for await (const part of storage.read(name, { signal })) {
       size += part.length;
       if (size > BACKUP_DESCRIPTION_BYTES_MAX)
         throw backupDamaged(path, "is too large for a manifest");
@@ -54,21 +80,15 @@ export async function readManifest(
   }
   // The checksum detects bytes that this replaces.
   const text = legacyHookDecode(Buffer.concat(parts));
-  let view: BackupView;
+  let document: object;
   let sha256: string;
   try {
-    ({ sha256, ...view } = JSON.parse(text) as BackupView & { sha256: string });
+    ({ sha256, ...document } = JSON.parse(text) as { sha256: string });
   } catch {
     throw backupDamaged(path, "is not valid JSON in UTF-8: it was truncated or modified");
   }
-  if (manifestChecksum(view) !== sha256) throw backupDamaged(path, "has a checksum mismatch");
-  if (view.format !== "raft-kv backup" || view.formatVersion !== FORMAT_VERSION) {
-    const message = `${path} has format ${view.formatVersion}, which raft-kv ${view.madeBy} wrote; this version reads format ${FORMAT_VERSION}`;
-    throw new RaftKVError("BACKUP_FAILED", message, { action: "fix" });
-  }
-  if (!isManifest(view)) throw backupDamaged(path, "does not describe a backup");
-  await storage.revokeWorldAccess?.([MANIFEST_FILE, ...view.keyspaces.map(({ file }) => file)]);
-  return view;
+  if (manifestChecksum(document) !== sha256) throw backupDamaged(path, "has a checksum mismatch");
+  return document as Document;
 }
 
 /** Checks the required fields, and that file names cannot escape the directory. */
@@ -84,7 +104,7 @@ function isManifest({ keyspaces }: BackupView): boolean {
 /** Yields a keyspace's chunks. Frames are verified as they are read, the whole file at the end. */
 export async function* readChunks(
   storage: BackupStorage,
-  keyspace: BackupKeyspace,
+  keyspace: StoredFile,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntryChunk & { readonly range: BackupRange }, void, undefined> {
   const path = storage.locate(keyspace.file);
@@ -117,7 +137,7 @@ class FrameValidator {
   /** The current range. */
   range: BackupRange | undefined;
   private readonly path: string;
-  private readonly keyspace: BackupKeyspace;
+  private readonly keyspace: StoredFile;
   private hasHeader = false;
   private next = 0;
   private ranges = 0;
@@ -125,7 +145,7 @@ class FrameValidator {
   private keys = 0;
   private ended = false;
 
-  constructor(path: string, keyspace: BackupKeyspace) {
+  constructor(path: string, keyspace: StoredFile) {
     this.path = path;
     this.keyspace = keyspace;
   }
@@ -142,7 +162,8 @@ class FrameValidator {
 
   finish(): void {
     const { ended, keys, ranges, next, keyspace } = this;
-    const isComplete = ended && keys === keyspace.keys && ranges === keyspace.ranges.length;
+    const hasRanges = ranges === (keyspace.ranges?.length ?? ranges);
+    const isComplete = ended && keys === keyspace.keys && hasRanges;
     if (!isComplete || next !== HASH_END) throw backupDamaged(this.path, "does not hold all keys");
   }
 
@@ -172,7 +193,9 @@ class FrameValidator {
   }
 
   private begin(range: BackupRange): boolean {
-    const described = this.keyspace.ranges[this.ranges++];
+    const { ranges } = this.keyspace;
+    const described = ranges === undefined ? range : ranges[this.ranges];
+    this.ranges++;
     this.range = range;
     this.inRange = 0;
     const isNext = range.start === this.next && range.end > range.start;

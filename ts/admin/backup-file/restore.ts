@@ -22,7 +22,8 @@ export function restoreBackup(
   options: RestoreSettings = {},
 ): Promise<RestoreView> {
   const { time, signal } = options;
-  return withBackup(location, { time, signal }, (backup) =>
+  const ownCluster = async () => (await target.source.describe()).clusterId;
+  return withBackup(location, { time, ownCluster, signal }, (backup) =>
     restoreOpened(backup, location, target, options),
   );
 }

@@ -88,6 +88,12 @@ export class BackupWriter {
   }
 }
 
+/** Copies only the fields that are stored. */
+export function describeRange(range: Omit<BackupRange, "keys">): Omit<BackupRange, "keys"> {
+  const { shard, start, end, index, at, node, lost } = range;
+  return { shard, start, end, index, at, node, ...(lost && { lost }) };
+}
+
 /** The file's state before a range, for rollback. */
 interface Savepoint {
   readonly length: number;
@@ -129,13 +135,10 @@ export class KeyspaceWriter {
    * Writes a range. On failure the file is rolled back, so the range can be retried. An upload
    * cannot take bytes back, so it may have to start over, which increments `restarts`.
    */
-  async range(
-    { shard, start, end, index, at, node, lost }: Omit<BackupRange, "keys">,
-    chunks: AsyncIterable<EntryChunk>,
-  ): Promise<void> {
+  async range(range: Omit<BackupRange, "keys">, chunks: AsyncIterable<EntryChunk>): Promise<void> {
     await this.write();
     const savepoint = this.savepoint();
-    const about = { shard, start, end, index, at, node, ...(lost && { lost }) };
+    const about = describeRange(range);
     try {
       await this.value(FRAME.range, about);
       for await (const { count, entries } of chunks) {

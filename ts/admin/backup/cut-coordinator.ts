@@ -218,7 +218,12 @@ export class CutCoordinator implements CutSource {
   }
 
   private async pin(id: string, node: number, own: readonly PlannedRange[]) {
-    const requests = own.map(({ group, start, end }) => ({ group, start, end }));
+    const requests = own.map(({ group, start, end, base }) => ({
+      group,
+      start,
+      end,
+      ...(base && { base }),
+    }));
     const scans = await this.ports.cuts.run(node, "pin", id, requests);
     return scans.map((scan, at) => {
       const { name, keyspace } = (own[at] as PlannedRange).shard;
@@ -249,7 +254,7 @@ function checkDrained(shards: readonly LedShard[], paused: ReadonlyMap<number, P
  * recovered from before its split overlaps its neighbours, and is clipped to its directory range.
  */
 function planRanges(
-  { name, lost }: CutKeyspace,
+  { name, lost, base }: CutKeyspace,
   shards: readonly LedShard[],
   paused: ReadonlyMap<number, PausedShard>,
 ): PlannedRange[] {
@@ -273,7 +278,7 @@ function planRanges(
     }
     const next = shards.find((it) => it.start > start && it.end > it.start)?.start ?? HASH_END;
     const end = Math.min((paused.get(shard.group) as PausedShard).end, next);
-    plan.push({ shard, group: shard.group, start, end });
+    plan.push({ shard, group: shard.group, start, end, base });
     start = end;
   }
   return plan;

@@ -19,6 +19,7 @@ import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { type Spool, type SpoolHandle, timeoutForPayload } from "../../calls/rpc/spool.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
+import type { ChangeQuery } from "../../replica/addon/engine-types.ts";
 import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
 import type { Replica, SelfIdentity } from "../../replica/host/replica.ts";
@@ -27,7 +28,7 @@ import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { hasLargeChunk } from "../backup-file/format.ts";
-import type { ChunkBatch, EntryChunk } from "../backup-file/ports.ts";
+import type { ChangeBase, ChunkBatch, EntryChunk, OpenedRange } from "../backup-file/ports.ts";
 import { filterChunk } from "../backup-file/range-filter.ts";
 
 /** Backups that read from a node concurrently. */
@@ -42,7 +43,7 @@ const CALL = { open: "backup.open", next: "backup.next", close: "backup.close" }
 const IDS_PER_INCARNATION: number = 2 ** 24;
 
 /** The reply to `backup.open`. */
-export interface OpenedScan {
+export interface OpenedScan extends Pick<OpenedRange, "mark" | "delta"> {
   readonly reading: number;
   readonly start: number;
   readonly end: number;
@@ -51,6 +52,8 @@ export interface OpenedScan {
   readonly keys: number;
   /** Entries come in hash order. An export by 0.4.0 resumes only if this is set. */
   readonly isSorted: true;
+  /** The shard's change counter. 0.4.0 does not send it. */
+  readonly changes?: number;
   /** Unix time in milliseconds. */
   readonly at: number;
 }
@@ -58,6 +61,7 @@ export interface OpenedScan {
 /** A range that a cut pins. The shard must own all of it. */
 export interface PinRequest extends HashRange {
   readonly group: number;
+  readonly base?: ChangeBase | undefined;
 }
 
 /** A range of a local shard, frozen at one log index. */
@@ -206,39 +210,51 @@ export class BackupScans {
     return scan as OpenedScan;
   }
 
-  private add(backup: Backup, { group, start, end: limit }: PinRequest): OpenedScan {
+  private add(backup: Backup, { group, start, end: limit, base }: PinRequest): OpenedScan {
+    const query = base && {
+      start,
+      end: limit,
+      mark: markOf(backup.id),
+      since: base.since,
+      kept: [...base.kept],
+    };
     const replica = this.host.replica(group);
     const range =
-      replica === undefined ? this.unboundRange(group, start) : this.rangeOf(replica, start);
+      replica === undefined
+        ? this.unboundRange(group, start, query)
+        : this.rangeOf(replica, start, query);
     const reading = ++this.lastScanId;
-    const { keys } = range.entries;
+    const { keys, changes, delta } = range.entries;
     const end = Math.min(range.entries.end, limit);
     this.open.set(reading, { ...range, group, end, backup });
     this.backups.set(backup.id, backup);
     backup.scans.add(reading);
     this.postponeExpiry(backup);
-    return { reading, start, end, keys, isSorted: true, index: range.index, at: Date.now() };
+    const scan = { reading, start, end, keys, changes, index: range.index, at: Date.now() };
+    return { ...scan, isSorted: true, ...(query && { mark: query.mark }), ...(delta && { delta }) };
   }
 
-  private rangeOf(replica: Replica, from: number): Range {
+  private rangeOf(replica: Replica, from: number, query: ChangeQuery | undefined): Range {
     const { name, machine, applied } = replica;
     if (!replica.whole || !(machine instanceof NativeShard)) throw notLeader();
     const { quarantines } = replica;
     // The frozen state outlives a replica that is moved or merged away.
     const isSound = () => replica.quarantines === quarantines;
-    const entries = machine.ownedEntries(from);
+    const entries = machine.ownedEntries(from, query);
     if (entries instanceof Refusal) throw new RaftKVError("SHARD_BUSY", entries.message);
     return { shard: name, index: applied, entries, isSound };
   }
 
   /** Native shards hold encoded values, so they can be scanned without their module. */
-  private unboundRange(group: number, from: number): Range {
+  private unboundRange(group: number, from: number, query: ChangeQuery | undefined): Range {
     const { engine, groups, host } = this;
     const [stored, status] = [groups.unbound(group), engine.shardInfo(group)];
     const isSound = () => groups.unbound(group) === stored && !host.unbound.isInQuarantine(group);
     if (stored === undefined || status === null || !isSound()) throw notLeader();
     // Without the module, this node expires nothing, so its clock binds no later leader.
-    const reading = engine.readShard(group, from, status.time);
+    const reading = query
+      ? engine.readChanges(group, query)
+      : engine.readShard(group, from, status.time);
     if (reading === null) throw notLeader();
     const entries = new BackupReader(reading, from);
     return { shard: stored.name, index: status.applied, entries, isSound };
@@ -323,6 +339,11 @@ export class BackupScans {
     clearTimeout(backup.timer);
     this.backups.delete(backup.id);
   }
+}
+
+/** The last 48 bits of a cut's UUID, which are random. */
+function markOf(cut: string): number {
+  return Number.parseInt(cut.slice(-12), 16) + 1;
 }
 
 function notLeader(cause?: RaftKVError): RaftKVError {

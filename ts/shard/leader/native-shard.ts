@@ -7,6 +7,7 @@ import { pause } from "../../base/flow/deadline.ts";
 import { atTickEnd } from "../../base/flow/scheduler.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
 import type {
+  ChangeQuery,
   KeyHash,
   NativeEngine,
   NativeShardInfo,
@@ -646,10 +647,13 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return this.leaderInfo === null ? [] : this.leadership.renewals(now);
   }
 
-  ownedEntries(from: number): BackupReader | Refusal {
+  ownedEntries(from: number, query?: ChangeQuery): BackupReader | Refusal {
     const refusal = this.outside(from);
     if (refusal !== null) return refusal;
-    const reading = this.engine.readShard(this.group, from, this.now);
+    const { engine, group } = this;
+    const reading = query
+      ? engine.readChanges(group, query)
+      : engine.readShard(group, from, this.now);
     this.gate?.expose(this.applied);
     return reading === null ? beingMoved() : new BackupReader(reading, from);
   }

@@ -93,6 +93,14 @@ export function writeBackupEntryHeader(
   writeValue(writer, size);
 }
 
+/** The expiry time of a deleted key in a restore point. Its value is `undefined`. */
+export const DELETED_AT = 1;
+
+/** Whether an entry of a restore point stands for a deleted key. */
+export function isDeletion({ ends, value, alarms }: EntryImage): boolean {
+  return ends === DELETED_AT && value === undefined && alarms === null;
+}
+
 /** Reads an entry written by `writeEntry` or `writeBackupEntry`. */
 export function readEntry(reader: Reader): EntryImage {
   const hash = readNumber(reader);

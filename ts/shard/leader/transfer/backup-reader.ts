@@ -1,9 +1,10 @@
 /** Reads a native shard for a backup. */
+import { writeValue } from "../../../base/codec/index.ts";
 import { Writer, writeBytes } from "../../../base/codec/writer.ts";
 import { BACKUP_PIECE_BYTES } from "../../../base/limits.ts";
 import type { NativeShardCursor } from "../../../replica/addon/engine-types.ts";
 import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
-import { writeBackupEntryHeader } from "../../protocol/entry-codec.ts";
+import { DELETED_AT, writeBackupEntryHeader } from "../../protocol/entry-codec.ts";
 
 const HEAD_BYTES = 32;
 
@@ -19,6 +20,10 @@ export class BackupReader {
   readonly end: number;
   /** The shard's key count when the scan began: an upper bound on its entries. */
   readonly keys: number;
+  /** The shard's change counter when the scan began. */
+  readonly changes: number;
+  /** Set if it has only the changes since a mark. */
+  readonly delta: { readonly isUnchanged: boolean } | undefined;
   private readonly reading: NativeShardCursor;
   private readonly writer = new Writer();
 
@@ -27,6 +32,8 @@ export class BackupReader {
     this.start = from;
     this.end = reading.end;
     this.keys = reading.keys;
+    this.changes = reading.changes;
+    this.delta = reading.isDelta ? { isUnchanged: reading.isUnchanged } : undefined;
   }
 
   /** Returns the next piece, which may be empty, or `null` at the end. */
@@ -51,14 +58,17 @@ export class BackupReader {
   private write(read: Buffer, at: number): number {
     const { writer } = this;
     const key = at + HEAD_BYTES;
-    const end = key + read.readUInt32LE(at + 8) + read.readUInt32LE(at + 12);
+    const valueBytes = read.readUInt32LE(at + 12);
+    const end = key + read.readUInt32LE(at + 8) + valueBytes;
+    const isDeleted = valueBytes === 0;
     writeBackupEntryHeader(writer, {
       hash: read.readUInt32LE(at),
       fingerprint: read.readInt32LE(at + 4),
       size: read.readDoubleLE(at + 16),
-      ends: read.readDoubleLE(at + 24),
+      ends: isDeleted ? DELETED_AT : read.readDoubleLE(at + 24),
     });
     writeBytes(writer, read.subarray(key, end));
+    if (isDeleted) writeValue(writer, undefined);
     return end;
   }
 }

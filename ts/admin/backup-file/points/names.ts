@@ -1,0 +1,86 @@
+/**
+ * The names of a cluster's objects. Points are ordered by their numbers, never by a clock.
+ *
+ * - `points/NUMBER.json`: the manifest. Only one writer can create it.
+ * - `points/NUMBER-….summary`: an empty object whose name saves a listing from reading the manifest.
+ * - `points/NUMBER.oldest`: an empty object that expires all lower numbers.
+ * - `data/NUMBER-ATTEMPT-N.entries`: a file that an attempt at that point wrote.
+ */
+
+/** What a listing knows of a point. */
+export interface PointSummary {
+  /** Counts a cluster's points, from 1. */
+  readonly number: number;
+  /** Hexadecimal digits that tell its files from those of failed attempts. */
+  readonly attempt: string;
+  /** In Unix milliseconds, by the writer's clock. The point has no later write. */
+  readonly time: number;
+  readonly keys: number;
+  /** An estimate of the size of a full backup. */
+  readonly bytes: number;
+  /** The size of the files that it added. */
+  readonly uploadedBytes: number;
+  /** Whether it needs no file of an earlier point. */
+  readonly isFull: boolean;
+}
+
+/** The start of the name of every cluster's folder. */
+export const CLUSTER_PREFIX = "cluster-";
+export const POINTS_PREFIX = "points/";
+
+const padded = (number: number) => String(number).padStart(10, "0");
+
+export function clusterFolder(clusterId: string): string {
+  return `${CLUSTER_PREFIX}${clusterId}/`;
+}
+
+export function manifestName(number: number): string {
+  return `${POINTS_PREFIX}${padded(number)}.json`;
+}
+
+export function parseManifestName(name: string): number | undefined {
+  return numberIn(/^points\/(\d{10})\.json$/, name);
+}
+
+export function oldestName(number: number): string {
+  return `${POINTS_PREFIX}${padded(number)}.oldest`;
+}
+
+export function parseOldestName(name: string): number | undefined {
+  return numberIn(/^points\/(\d{10})\.oldest$/, name);
+}
+
+export function summaryName(point: PointSummary): string {
+  const { number, attempt, time, keys, bytes, uploadedBytes, isFull } = point;
+  const fields = [padded(number), attempt, time, keys, bytes, uploadedBytes, Number(isFull)];
+  return `${POINTS_PREFIX}${fields.join("-")}.summary`;
+}
+
+export function parseSummaryName(name: string): PointSummary | undefined {
+  const match = /^points\/(\d{10})-([\da-f]+)-(\d+)-(\d+)-(\d+)-(\d+)-([01])\.summary$/.exec(name);
+  if (match === null) return undefined;
+  const field = (at: number) => Number(match[at]);
+  return {
+    number: field(1),
+    attempt: match[2] as string,
+    time: field(3),
+    keys: field(4),
+    bytes: field(5),
+    uploadedBytes: field(6),
+    isFull: field(7) === 1,
+  };
+}
+
+export function dataName(number: number, attempt: string, file: number): string {
+  return `data/${padded(number)}-${attempt}-${file}.entries`;
+}
+
+export function parseDataName(name: string): Pick<PointSummary, "number" | "attempt"> | undefined {
+  const match = /^data\/(\d{10})-([\da-f]+)-\d+\.entries$/.exec(name);
+  return match === null ? undefined : { number: Number(match[1]), attempt: match[2] as string };
+}
+
+function numberIn(pattern: RegExp, name: string): number | undefined {
+  const match = pattern.exec(name);
+  return match === null ? undefined : Number(match[1]);
+}

@@ -1,0 +1,134 @@
+/** Chooses a restore point, and presents it as a backup. */
+import { RaftKVError } from "../../../base/errors.ts";
+import { backupDamaged } from "../format.ts";
+import type { EntryChunk } from "../ports.ts";
+import { readChunks } from "../reader.ts";
+import type { BackupStorage } from "../storage/storage.ts";
+import type { BackupKeyspace, BackupView } from "../types.ts";
+import { Catalog } from "./catalog.ts";
+import { filesOf, type PointKeyspace, type PointManifest } from "./manifest.ts";
+import { mergeLayers } from "./merge.ts";
+import { manifestName, type PointSummary } from "./names.ts";
+
+/** Selects a restore point. */
+export interface PointSelection {
+  /** The latest moment, in milliseconds since the epoch, whose state may be opened. */
+  readonly time?: number | undefined;
+  /** The ID of the cluster that is restored into. It is asked only if several have points. */
+  readonly ownCluster?: (() => Promise<string | null>) | undefined;
+  /** Cancels the opening and all later reads. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A point whose manifest has been read. */
+export class SelectedPoint {
+  private readonly catalog: Catalog;
+  private readonly manifest: PointManifest;
+
+  private constructor(catalog: Catalog, manifest: PointManifest) {
+    this.catalog = catalog;
+    this.manifest = manifest;
+  }
+
+  /**
+   * Finds the newest point, or the last one up to `time`. Returns `undefined` if there is none at all.
+   *
+   * @throws `INVALID_ARGUMENT` if it is unclear which cluster is meant.
+   * @throws `NOT_FOUND` if all points are later than `time`.
+   * @throws `BACKUP_DAMAGED` if that point's manifest is damaged. No older one takes its place.
+   */
+  static async find(
+    storage: BackupStorage,
+    selection: PointSelection,
+  ): Promise<SelectedPoint | undefined> {
+    const { time, signal } = selection;
+    const all = await Catalog.all(storage, signal);
+    const catalog = all.length > 1 ? await chooseCluster(all, selection) : all[0];
+    if (catalog === undefined) return undefined;
+    const number = time === undefined ? catalog.last : await numberAt(catalog, time);
+    return new SelectedPoint(catalog, await catalog.read(number));
+  }
+
+  /** The manifest that a backup of the same moment would have. It names each top layer's file. */
+  get view(): BackupView {
+    const { number, attempt, time, uploadedBytes, isFull, keyspaces, ...shared } = this.manifest;
+    const at = new Date(time).toISOString();
+    return {
+      ...shared,
+      format: "raft-kv backup",
+      startedAt: at,
+      finishedAt: at,
+      keyspaces: keyspaces.map(({ layers, ...keyspace }) => {
+        const { file = "", sha256 = "" } = layers.at(-1) ?? {};
+        return { ...keyspace, file, sha256 };
+      }),
+    };
+  }
+
+  /** Yields a keyspace's verified entries in hash order. */
+  async *chunks(
+    { name }: BackupKeyspace,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<EntryChunk, void, undefined> {
+    const { storage, folder } = this.catalog;
+    const keyspace = this.manifest.keyspaces.find((it) => it.name === name) as PointKeyspace;
+    await storage.revokeWorldAccess?.(filesOf(keyspace).map(({ file }) => folder + file));
+    let keys = 0;
+    for await (const { count, entries } of mergeLayers(keyspace.layers, (layer) =>
+      readChunks(storage, { ...layer, name, file: folder + layer.file }, signal),
+    )) {
+      keys += count;
+      yield { count, entries };
+    }
+    if (keys === keyspace.keys) return;
+    const path = storage.locate(folder + manifestName(this.manifest.number));
+    throw backupDamaged(
+      path,
+      `counts ${keyspace.keys} keys in ${name}, but its files have ${keys}`,
+    );
+  }
+}
+
+async function numberAt(catalog: Catalog, time: number): Promise<number> {
+  const points = await catalog.points();
+  const found = points.findLast((point) => point.time <= time);
+  if (found !== undefined) return found.number;
+  const message = `${catalog.location} has no restore point from ${iso(time)} or before. It has ${spanOf(points)}`;
+  throw new RaftKVError("NOT_FOUND", message, { outcome: "not applied" });
+}
+
+/**
+ * A cluster that asks for a moment of its own history means its own points. Anything else is a guess:
+ * a new cluster writes points too, and an older one may be unrelated.
+ */
+async function chooseCluster(
+  all: readonly Catalog[],
+  { time, ownCluster }: PointSelection,
+): Promise<Catalog> {
+  const own = await ownCluster?.();
+  const choices: string[] = [];
+  for (const catalog of all) {
+    const points = await catalog.points();
+    const newest = await catalog.firstReadable(catalog.numbers.reverse());
+    const isOwn = newest !== undefined && newest.clusterId === own;
+    if (isOwn && time !== undefined && points.some((point) => point.time <= time)) return catalog;
+    const cluster = isOwn ? "this cluster" : `cluster ${JSON.stringify(newest?.clusterName ?? "")}`;
+    const keys = `the newest with ${points.at(-1)?.keys ?? 0} keys`;
+    choices.push(`${catalog.location} (${cluster}: ${spanOf(points)}, ${keys})`);
+  }
+  const { location } = (all[0] as Catalog).storage;
+  const message = `${location} has restore points of ${all.length} clusters. Use one of these locations: ${choices.join("; ")}`;
+  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+}
+
+function spanOf(points: readonly PointSummary[]): string {
+  const times = points.map(({ time }) => time).sort((a, b) => a - b);
+  const [first, last] = [times[0], times.at(-1)];
+  if (first === undefined || last === undefined) return "no readable point";
+  if (times.length === 1) return `1 point from ${iso(first)}`;
+  return `${times.length} points from ${iso(first)} to ${iso(last)}`;
+}
+
+function iso(time: number): string {
+  return new Date(time).toISOString();
+}

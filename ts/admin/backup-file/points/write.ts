@@ -1,0 +1,298 @@
+/** Writes a restore point. */
+import { randomBytes } from "node:crypto";
+import { RaftKVError } from "../../../base/errors.ts";
+import { HASH_END } from "../../../base/limits.ts";
+import { VERSION } from "../../../base/version.ts";
+import { toBackupError } from "../common.ts";
+import { CUT_ATTEMPTS, withCut } from "../cut.ts";
+import { HASH_VERSION } from "../format.ts";
+import { CLEANUP_MS_MAX, UploadSink } from "../object-destination.ts";
+import {
+  type BackupSource,
+  type ClusterDescription,
+  describeKeyspace,
+  type OpenedRange,
+  type SourceKeyspace,
+} from "../ports.ts";
+import { fetchChunks, isRetryable } from "../save.ts";
+import type { BackupStorage } from "../storage/storage.ts";
+import type { BackupKeyspace, BackupOptions } from "../types.ts";
+import { describeRange, KeyspaceWriter } from "../writer.ts";
+import { keptLayers, unusableFiles } from "./base.ts";
+import { Catalog, describePoint, type RestorePoint } from "./catalog.ts";
+import {
+  ignoreDamage,
+  type Layer,
+  POINT_FORMAT,
+  POINT_FORMAT_VERSION,
+  type PointKeyspace,
+  type PointManifest,
+  serializePoint,
+} from "./manifest.ts";
+import { dataName, manifestName, POINTS_PREFIX, summaryName } from "./names.ts";
+
+/** Options of `writePoint`. */
+export interface PointOptions extends Pick<BackupOptions, "onProgress" | "signal"> {
+  /** Runs right before the point becomes visible, and prevents that by throwing. */
+  readonly beforeCommit?: (() => Promise<void>) | undefined;
+}
+
+/** A keyspace that the cut lacks may hold part of a transaction. */
+class KeyspacesChanged extends Error {}
+
+/**
+ * Adds a point to the cluster's series in a storage. It keeps no state between calls, so any member
+ * can write the next one.
+ *
+ * @throws `BACKUP_FAILED`, also if another writer was faster.
+ */
+export async function writePoint(
+  source: BackupSource,
+  storage: BackupStorage,
+  options: PointOptions = {},
+): Promise<RestorePoint> {
+  try {
+    const { clusterId } = await source.describe();
+    if (clusterId === null) throw failed("the cluster has not been founded yet");
+    const catalog = await Catalog.of(storage, clusterId, options.signal);
+    return await new PointWriter(source, catalog, clusterId, options).write();
+  } catch (error) {
+    throw toBackupError(options.signal, error);
+  }
+}
+
+class PointWriter {
+  private readonly source: BackupSource;
+  private readonly catalog: Catalog;
+  private readonly clusterId: string;
+  private readonly options: PointOptions;
+  private readonly number: number;
+  /** The layers that each keyspace builds on. */
+  private readonly bases = new Map<string, readonly Layer[]>();
+  private attempt = "";
+  /** The files that no manifest can refer to. */
+  private unpublished: string[] = [];
+  private uploadedBytes = 0;
+  private readKeys = 0;
+
+  constructor(source: BackupSource, catalog: Catalog, clusterId: string, options: PointOptions) {
+    this.source = source;
+    this.catalog = catalog;
+    this.clusterId = clusterId;
+    this.options = options;
+    this.number = catalog.last + 1;
+  }
+
+  async write(): Promise<RestorePoint> {
+    await this.chooseBases();
+    try {
+      const manifest = await this.capture();
+      await this.options.beforeCommit?.();
+      await this.commit(manifest);
+      return describePoint(manifest, manifest, this.catalog.location);
+    } finally {
+      await this.discard();
+    }
+  }
+
+  /** Expiry relies on a point using no files but its own and those of its direct predecessor. */
+  private async chooseBases(): Promise<void> {
+    const { catalog, number } = this;
+    if (!catalog.hasManifest(number - 1)) return;
+    const previous = await catalog.read(number - 1).catch(ignoreDamage);
+    if (previous?.hashVersion !== HASH_VERSION) return;
+    const unusable = await unusableFiles(catalog, previous, this.options.signal);
+    for (const { name, layers } of previous.keyspaces) {
+      const first = layers.findIndex(({ file }) => unusable.has(file));
+      this.bases.set(name, keptLayers(first === -1 ? layers : layers.slice(0, first), number));
+    }
+  }
+
+  /** Takes a cut and uploads its changes. It starts over if keyspaces come or go meanwhile. */
+  private async capture(): Promise<PointManifest> {
+    const { source, options } = this;
+    for (let attempt = 1; ; attempt++) {
+      const cluster = { ...(await source.describe()), needsCut: true };
+      const keyspaces = cluster.keyspaces.map(({ name, number }) => {
+        const kept = (this.bases.get(name) ?? []).map(({ mark }) => mark);
+        return { name, number, base: { since: kept.at(-1) ?? 0, kept } };
+      });
+      try {
+        const selection = { cluster, keyspaces, lost: [], signal: options.signal };
+        return await withCut(source, selection, (pinned) => this.upload(pinned, cluster));
+      } catch (error) {
+        const isRemoved = error instanceof RaftKVError && error.code === "NO_SUCH_KEYSPACE";
+        if (!isRemoved && !(error instanceof KeyspacesChanged)) throw error;
+        if (attempt === CUT_ATTEMPTS) throw failed("keyspaces kept being created or removed");
+      }
+    }
+  }
+
+  private async upload(pinned: BackupSource, cluster: ClusterDescription): Promise<PointManifest> {
+    const time = Date.now();
+    const numbers = new Map(cluster.keyspaces.map(({ name, number }) => [name, number]));
+    const { keyspaces: present } = await pinned.describe();
+    if (present.some(({ name, number }) => numbers.get(name) !== number))
+      throw new KeyspacesChanged();
+    await this.discard();
+    this.attempt = randomBytes(6).toString("hex");
+    this.uploadedBytes = this.readKeys = 0;
+    const keyspaces: PointKeyspace[] = [];
+    for (const [at, keyspace] of cluster.keyspaces.entries()) {
+      const report = (hash: number) => {
+        const done = (at + hash / HASH_END) / cluster.keyspaces.length;
+        const { name } = keyspace;
+        this.options.onProgress?.({ step: "save", keyspace: name, keys: this.readKeys, done });
+      };
+      keyspaces.push(await this.uploadKeyspace(pinned, keyspace, report));
+      report(HASH_END);
+    }
+    return {
+      format: POINT_FORMAT,
+      formatVersion: POINT_FORMAT_VERSION,
+      hashVersion: HASH_VERSION,
+      madeBy: VERSION,
+      clusterName: cluster.clusterName,
+      clusterId: this.clusterId,
+      number: this.number,
+      attempt: this.attempt,
+      time,
+      keys: sumOf(keyspaces, "keys"),
+      bytes: sumOf(keyspaces, "bytes"),
+      uploadedBytes: this.uploadedBytes,
+      isFull: keyspaces.every(({ layers }) => layers[0]?.point === this.number),
+      keyspaces,
+    };
+  }
+
+  private async uploadKeyspace(
+    pinned: BackupSource,
+    keyspace: SourceKeyspace,
+    report: (hash: number) => void,
+  ): Promise<PointKeyspace> {
+    const ranges: OpenedRange[] = [];
+    for (let from = 0; from < HASH_END; from = (ranges.at(-1) as OpenedRange).end)
+      ranges.push(await pinned.open(keyspace, from));
+    let layers = this.bases.get(keyspace.name) ?? [];
+    if (!ranges.every(({ delta }) => delta?.isUnchanged)) {
+      const layer = await this.uploadLayer(pinned, keyspace, ranges, report);
+      layers = ranges.some(({ delta }) => delta !== undefined) ? [...layers, layer] : [layer];
+    }
+    const keys = sumOf(ranges, "keys");
+    const stored = sumOf(layers, "keys");
+    return {
+      ...describeKeyspace(keyspace),
+      keys,
+      bytes: Math.round(sumOf(layers, "bytes") * (stored === 0 ? 1 : keys / stored)),
+      ranges: ranges.map((range) => ({ ...describeRange(range), keys: range.keys })),
+      layers,
+    };
+  }
+
+  private async uploadLayer(
+    pinned: BackupSource,
+    keyspace: SourceKeyspace,
+    ranges: readonly OpenedRange[],
+    report: (hash: number) => void,
+  ): Promise<Layer> {
+    const { mark } = ranges[0] as OpenedRange;
+    if (mark === undefined || ranges.some((range) => range.mark !== mark)) {
+      const message = "restore points need raft-kv 0.5.0 or later on every member";
+      throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
+    }
+    const before = this.readKeys;
+    const { file, bytes, sha256, keys } = await this.uploadFile(keyspace, async (writer) => {
+      for (const range of ranges) {
+        const first = writer.count;
+        const onChunk = () => {
+          this.readKeys = before + writer.count;
+          const part = Math.min(1, (writer.count - first) / Math.max(1, range.keys));
+          report(range.start + (range.end - range.start) * part);
+        };
+        const chunks = fetchChunks(pinned, range, onChunk, this.options.signal);
+        await writer.range(range, chunks).catch(async (error: unknown) => {
+          // A pinned range cannot be opened twice, so this makes the cut start over.
+          if (isRetryable(error)) await pinned.open(keyspace, range.start);
+          throw error;
+        });
+      }
+    });
+    return { file, bytes, sha256, keys, point: this.number, mark, replaces: fullRanges(ranges) };
+  }
+
+  private async uploadFile(
+    keyspace: SourceKeyspace,
+    fill: (writer: KeyspaceWriter) => Promise<void>,
+  ): Promise<BackupKeyspace> {
+    const { storage, folder } = this.catalog;
+    const { signal } = this.options;
+    const file = dataName(this.number, this.attempt, this.unpublished.length + 1);
+    this.unpublished.push(folder + file);
+    const sink = new UploadSink((body) => storage.write(folder + file, body, { signal }));
+    const writer = new KeyspaceWriter(sink, file, keyspace);
+    try {
+      await fill(writer);
+      const written = await writer.finish();
+      this.uploadedBytes += written.bytes;
+      return written;
+    } finally {
+      await writer.close();
+    }
+  }
+
+  private async commit(manifest: PointManifest): Promise<void> {
+    const { catalog, number, clusterId } = this;
+    const { storage, folder } = catalog;
+    const { signal } = this.options;
+    signal?.throwIfAborted();
+    // A manifest whose reply was lost may exist, so its files are then left to expiry.
+    const files = this.unpublished.splice(0);
+    const name = folder + manifestName(number);
+    const isNew = await storage
+      .write(name, serializePoint(manifest), { signal, ifAbsent: true })
+      .catch((error: unknown) => {
+        if ((error as RaftKVError).outcome === "not applied") this.unpublished = files;
+        throw error;
+      });
+    const isOwn = isNew || (await catalog.read(number)).attempt === manifest.attempt;
+    // After a long pause, the number may have been used and expired.
+    const { oldest } = await Catalog.of(storage, clusterId, signal, POINTS_PREFIX);
+    if (!isOwn) this.unpublished = files;
+    if (!isOwn || number < oldest) throw failed(`another writer has added point ${number} first`);
+    // The summary only speeds up listings.
+    const summary = folder + summaryName(manifest);
+    await storage.write(summary, new Uint8Array(0), { signal }).catch(() => undefined);
+  }
+
+  /** Removes the files of a failed attempt. Expiry removes those that this cannot. */
+  private async discard(): Promise<void> {
+    if (this.unpublished.length === 0) return;
+    const signal = AbortSignal.timeout(CLEANUP_MS_MAX);
+    await this.catalog.storage
+      .remove(this.unpublished.splice(0), { signal })
+      .catch(() => undefined);
+  }
+}
+
+/** The ranges that are read in full, with neighbours joined. */
+function fullRanges(ranges: readonly OpenedRange[]): Layer["replaces"] {
+  const joined: [start: number, end: number][] = [];
+  for (const { start, end } of ranges.filter(({ delta }) => delta === undefined)) {
+    const last = joined.at(-1);
+    if (last?.[1] === start) last[1] = end;
+    else joined.push([start, end]);
+  }
+  return joined;
+}
+
+function sumOf<Field extends string>(
+  items: readonly Readonly<Record<Field, number>>[],
+  field: Field,
+): number {
+  return items.reduce((sum, item) => sum + item[field], 0);
+}
+
+function failed(reason: string): RaftKVError {
+  const message = `no restore point was written: ${reason}`;
+  return new RaftKVError("BACKUP_FAILED", message, { outcome: "not applied" });
+}
