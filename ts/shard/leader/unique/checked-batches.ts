@@ -134,10 +134,19 @@ export class CheckedBatches {
   /**
    * Prepares to run a failed batch again, so that exactly the commands with these terms are refused.
    * Returns `false` for a single command, or if that has not helped before, as with random terms.
+   * Later commands may have joined a batch that ran again, so only the last one tells.
    */
   blame({ batch }: CachedKey, refusals: TermRefusals): boolean {
-    if (batch.length < 2 || refusals.size === 0 || this.blamed.has(batch[0] as Call)) return false;
-    for (const call of batch) this.blamed.set(call, refusals);
+    if (batch.length < 2 || refusals.size === 0 || this.blamed.has(batch.at(-1) as Call))
+      return false;
+    // Each command keeps its earlier findings, and those with the same ones share the union.
+    const unions = new Map<TermRefusals, TermRefusals>([[refusals, refusals]]);
+    for (const call of batch) {
+      const earlier = this.blamed.get(call) ?? refusals;
+      const union = unions.get(earlier) ?? new Map([...earlier, ...refusals]);
+      unions.set(earlier, union);
+      this.blamed.set(call, union);
+    }
     return true;
   }
 
