@@ -331,15 +331,17 @@ export class AdminFunctions {
   }
 
   /**
-   * Writes an online backup to a local directory. Each shard is captured at one log index and
+   * Writes an online backup to a directory or to S3. Each shard is captured at one log index and
    * includes every write acknowledged before the backup began. Different shards are captured at
    * different times, but no transaction is captured in part. Application consensus groups and
    * command deduplication state are not included.
    *
-   * @param directory - A new or empty directory. The backup appears there only when complete.
+   * @param directory - A new or empty directory, or `s3://bucket/prefix`. The backup appears there
+   *   only when complete.
    * @param options - Keyspace selection, lost shards, progress and cancellation.
    * @returns The backup's manifest.
-   * @throws `INVALID_ARGUMENT` if the directory is not empty.
+   * @throws `INVALID_ARGUMENT` if the location is not empty, or is another kind of URL.
+   * @throws `NOT_FOUND` if an S3 location is given and the AWS SDK is not installed.
    * @throws `NO_SUCH_KEYSPACE` if a keyspace does not exist or is removed during the backup.
    * @throws `BACKUP_FAILED` if the files cannot be written, or nodes keep failing meanwhile.
    * @throws `NO_LEADER` if a shard stays without a leader.
@@ -361,7 +363,7 @@ export class AdminFunctions {
   /**
    * Verifies every byte of a backup. Needs no cluster or active node.
    *
-   * @param directory - The backup's directory.
+   * @param directory - The backup's directory, or `s3://bucket/prefix`.
    * @param options - Progress and cancellation.
    * @returns The backup's manifest.
    * @throws `BACKUP_DAMAGED`, naming the file and the damage.
@@ -381,7 +383,7 @@ export class AdminFunctions {
    * Keys that already have the same value count as restored, so an interrupted restore can be
    * repeated. The keyspaces' jobs, schedules, alarms and hooks wait until it has finished.
    *
-   * @param directory - The backup's directory.
+   * @param directory - The backup's directory, or `s3://bucket/prefix`.
    * @param options - What to restore and how, progress and cancellation. With `exact`, keys that the
    *   backup lacks are deleted.
    * @returns Key counts for each keyspace. With `dryRun`, they say what would happen.

@@ -25,12 +25,15 @@ export function hintFor(name: string, all: readonly { readonly name: string }[])
   return near === null ? "" : ` Did you mean ${near}?`;
 }
 
+/** The error for an operation whose signal was aborted. */
+export function aborted(): RaftKVError {
+  return new RaftKVError("ABORTED", "the backup operation was aborted by its signal");
+}
+
 /** Converts a failure or cancellation to a typed error. */
 export function toBackupError(signal: AbortSignal | undefined, error: unknown): RaftKVError {
   if (error instanceof RaftKVError) return error;
-  if (signal?.aborted === true) {
-    return new RaftKVError("ABORTED", "the backup operation was aborted by its signal");
-  }
+  if (signal?.aborted === true) return aborted();
   return backupFailed("the backup operation failed", error);
 }
 

@@ -1,6 +1,8 @@
 /** Resolves and validates node options before anything is opened. */
+
 import { existsSync, readdirSync } from "node:fs";
 import { isAbsolute, resolve, sep } from "node:path";
+import { isUrl } from "../../base/backup-location.ts";
 import { checkDurability, type Durability } from "../../base/durability.ts";
 import { type Environment, readVariable, unquote } from "../../base/environment.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -10,6 +12,7 @@ import {
   describeInput,
   invalidOption,
   isRecord,
+  optionError,
   validateInput,
 } from "../../base/validation.ts";
 import {
@@ -427,6 +430,8 @@ export function checkPeerPort({ listen, secret, tls, insecure }: NodeSettings): 
 }
 
 function dataDir(value: unknown, name: string): string {
+  if (typeof value === "string" && isUrl(value))
+    throw optionError(`${name} has to be a local path, not a URL. Start such a path with ./`);
   if (typeof value === "string" && value !== "" && !value.includes("\0")) return value;
   throw invalidOption(name, value, 'the path of a directory, or ":memory:"');
 }

@@ -150,6 +150,7 @@ describe("options of a node", () => {
     [{ electionTimeOut: 1 }, /"electionTimeOut".*"electionTimeout"/],
     [{ somethingElseEntirely: 1 }, /node options are: dataDir/],
     [{ dataDir: "" }, /dataDir is "".*":memory:"/],
+    [{ dataDir: "s3://bucket/data" }, /dataDir has to be a local path/],
     [{ dataDir: 3 }, /dataDir is 3/],
     [{ dataDir: null }, /dataDir is null/],
     [{ dataDir: "a\0b" }, /dataDir/],

@@ -1,5 +1,5 @@
 /** The errors that all storages share. */
-import { RaftKVError } from "../../../base/errors.ts";
+import type { RaftKVError } from "../../../base/errors.ts";
 import { backupDamaged } from "../format.ts";
 
 const missing = new WeakSet<object>();
@@ -14,9 +14,4 @@ export function missingObject(path: string): RaftKVError {
 /** Whether `read` failed because the object does not exist. */
 export function isMissingObject(error: unknown): boolean {
   return missing.has(error as object);
-}
-
-/** The error for an operation whose signal was aborted. */
-export function aborted(): RaftKVError {
-  return new RaftKVError("ABORTED", "the backup operation was aborted by its signal");
 }

@@ -4,9 +4,9 @@ import { type FileHandle, open } from "node:fs/promises";
 import { promisify } from "node:util";
 import { RaftKVError } from "../../../base/errors.ts";
 import { ENDED, withinDeadline } from "../../../base/flow/deadline.ts";
+import { aborted } from "../common.ts";
 import { backupFailed } from "../format.ts";
 import { PRIVATE_FILE } from "../permissions.ts";
-import { aborted } from "./errors.ts";
 
 /** Backup bytes per fsync. A WAL on the same disk has to wait for each one. */
 const BACKUP_SYNC_BYTES = 8 * 1024 * 1024;

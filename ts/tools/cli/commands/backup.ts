@@ -34,10 +34,12 @@ export const backup: CliCommand = {
   parameters: "DIR",
   summary: "write a backup, or check one with --status",
   details:
-    "Writes an online backup of all keyspaces to a new local directory. Each shard is captured " +
+    "Writes an online backup of all keyspaces to a new directory. Each shard is captured " +
     "at one point in time and includes every write acknowledged before the backup began. " +
     "Different shards are captured at different times, but no transaction is captured in part. " +
     "Application consensus groups are not included. The backup appears in DIR only when it is complete.\n\n" +
+    "DIR can be s3://BUCKET/PREFIX, also for restore. That needs the packages @aws-sdk/client-s3 " +
+    "and @aws-sdk/lib-storage, and uses the AWS_* variables, such as AWS_ENDPOINT_URL.\n\n" +
     "--status verifies every byte of the backup in DIR and lists its contents. It needs no cluster.",
   options: {
     keyspaces: KEYSPACES,
