@@ -17,7 +17,7 @@ import { large } from "./workloads/large.ts";
 import { largeAnswers } from "./workloads/large-answers.ts";
 import { largeValues } from "./workloads/large-values.ts";
 import { limits } from "./workloads/limits.ts";
-import { listing, orderedFilling } from "./workloads/listing.ts";
+import { listing, orderedFilling, snapshotEntries } from "./workloads/listing.ts";
 import { manyKeys } from "./workloads/many-keys.ts";
 import { outage } from "./workloads/outage.ts";
 import { overload } from "./workloads/overload.ts";
@@ -52,7 +52,7 @@ export const WORKLOADS: readonly Workload[] = [
   ...[sets, gets, mixed, updates, documents, structured, largeValues, expiry, alarms, watching],
   ...[shards, filling, manyKeys, large, resting, replicas, split, splits, growing, spreading],
   ...[shardSize, largestShard, ids],
-  ...[orderedFilling, listing, prefixes],
+  ...[orderedFilling, listing, snapshotEntries, prefixes],
   ...[
     store,
     sessions,

@@ -1,4 +1,4 @@
-/** Ordered keyspaces: the cost of the index while filling, and of a page as the data grows. */
+/** Ordered keyspaces: the cost of the index while filling, of a page as the data grows, and of a snapshot. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { createNode } from "raft-kv";
@@ -14,6 +14,7 @@ const MEMORY = "512 MiB";
 /** An ordered keyspace must reach 0.7 of the rate. */
 const FILL_TIME_RATIO_MAX = 1.43;
 const PAGE_TIME_RATIO_MAX = 1.5;
+const SNAPSHOT_RATE_RATIO_MIN = 0.8;
 
 async function withStore<T>(
   dataDir: string,
@@ -110,4 +111,48 @@ export const listing: Workload = {
         return { cases: [], measures };
       }),
     ),
+};
+
+/** Iterates over all entries, and returns their number per second. */
+async function entryRate(keys: number, iterate: () => Promise<number>): Promise<number> {
+  const since = performance.now();
+  const count = await iterate();
+  if (count !== keys) throw new Error(`${count} of ${keys} keys were listed`);
+  return keys / ((performance.now() - since) / 1000);
+}
+
+async function countEntries(keyspace: Pick<Store["keyspace"], "entries">): Promise<number> {
+  let count = 0;
+  for await (const _ of keyspace.entries({ query: "get" })) count++;
+  return count;
+}
+
+export const snapshotEntries: Workload = {
+  name: "snapshot-entries",
+  title: `iterating over ${SHARDS} shards with and without a snapshot`,
+  run: ({ directory, extent: { manyKeys: keys, rounds }, log }) =>
+    withStore(join(directory, "store"), true, async (store) => {
+      const { node, keyspace } = store;
+      const iterations = {
+        ordinary: () => countEntries(keyspace),
+        snapshot: () => node.kv.snapshot([keyspace], (it) => countEntries(it.keyspace(keyspace))),
+      };
+      log(`  ${keys} keys: ${(await fill(store, keys)).toFixed(1)} s`);
+      const rates = { ordinary: [] as number[], snapshot: [] as number[] };
+      const kinds = ["snapshot", "ordinary"] as const;
+      for (let round = 0; round < Math.min(rounds, 4); round++) {
+        for (const kind of round % 2 === 0 ? kinds : kinds.toReversed())
+          rates[kind].push(await entryRate(keys, iterations[kind]));
+      }
+      const ratios = rates.snapshot.map((rate, at) => rate / (rates.ordinary[at] as number));
+      const measures: Measure[] = [
+        ...kinds.map((kind) => ({
+          what: `${keys} entries, ${kind}`,
+          unit: "/s",
+          values: rates[kind],
+        })),
+        { what: "rate vs ordinary", unit: "x", values: ratios, minimum: SNAPSHOT_RATE_RATIO_MIN },
+      ];
+      return { cases: [], measures };
+    }),
 };
