@@ -169,6 +169,8 @@ export class ChunkedValue {
   /** `excessOf` each entry and of `rest`. */
   private readonly excess = new ChunkAmounts();
   private readonly stored: ChunkReader;
+  /** While there is a savepoint, what undoes each effect of the captures since then. */
+  private undoLog: (() => void)[] | null = null;
 
   /** Takes all of the value's stored chunks. */
   constructor(chunks: Iterable<ValueChunk>, size: number, stored: ChunkReader) {
@@ -335,6 +337,25 @@ export class ChunkedValue {
     return true;
   }
 
+  /** Lets `rollBack` return to the value as last captured, until the next savepoint. */
+  savepoint(): void {
+    const { rest, places, size } = this;
+    this.undoLog = [() => Object.assign(this, { rest, places, size })];
+  }
+
+  /** Drops the savepoint. */
+  releaseSavepoint(): void {
+    this.undoLog = null;
+  }
+
+  /** Restores the value as of the savepoint. The caller must have taken the changes since then. */
+  rollBack(): unknown {
+    const undoLog = this.undoLog ?? [];
+    this.undoLog = null;
+    for (const undo of undoLog.reverse()) undo();
+    return this.revert();
+  }
+
   /** Restores the value as last captured or loaded. */
   revert(): unknown {
     this.unmark();
@@ -436,6 +457,8 @@ export class ChunkedValue {
   private captureEntries(at: number, touched: readonly Touched[]): void {
     const map = this.maps[at] as WatchedMap;
     for (const { key, value, before, number, content, isSame } of touched) {
+      // `revert` restores the entries that are touched.
+      this.undoLog?.push(() => WatchedMap.trackingOf(map).touched.set(key, before));
       if (before !== undefined && before !== number) {
         this.change(numberOfEntry(at, before), null);
         this.weigh(numberOfEntry(at, before), 0);
@@ -456,8 +479,15 @@ export class ChunkedValue {
   }
 
   private change(number: number, content: Uint8Array | null): void {
+    this.undoLog?.push(this.restorerOf(number));
     this.changed.set(number, content);
     this.latest.set(number, content);
+  }
+
+  private restorerOf(number: number): () => void {
+    const content = this.changed.get(number);
+    return () =>
+      content === undefined ? this.changed.delete(number) : this.changed.set(number, content);
   }
 
   private readRest(): void {
@@ -475,6 +505,13 @@ export class ChunkedValue {
 
   private weigh(number: number, length: number, heapOverhead = 0): void {
     const weight = length + heapOverhead;
+    if (this.undoLog !== null) {
+      const [formerWeight, formerExcess] = [this.weights.get(number), this.excess.get(number)];
+      this.undoLog.push(() => {
+        this.weights.set(number, formerWeight);
+        this.excess.set(number, formerExcess);
+      });
+    }
     this.weights.set(number, weight > ENTRY_BYTES ? weight : 0);
     this.excess.set(number, excessOf(length));
   }

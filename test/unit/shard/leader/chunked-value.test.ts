@@ -123,6 +123,53 @@ test.prop([fc.array(commands, { minLength: 1, maxLength: 5 })], { numRuns: 30 })
   },
 );
 
+/** Transactions between two commits. One that is refused may have left its last command uncaptured. */
+const transactions = fc.array(
+  fc.tuple(fc.array(acts, { maxLength: 3 }), fc.option(acts, { freq: 2 })),
+  { minLength: 1, maxLength: 5 },
+);
+
+test.prop([fc.array(transactions, { minLength: 1, maxLength: 3 })], { numRuns: 30 })(
+  "a rollback undoes all commands since the savepoint, including their weight",
+  (batches) => {
+    const store = new Store(board());
+    const chunked = store.read();
+    let expected = board();
+    const run = (did: readonly [number, number][]) => {
+      let value = chunked.root as Board;
+      chunked.watch(true);
+      for (const [act, at] of did) {
+        value = ACTS[act]?.(value, at) ?? value;
+        expected = ACTS[act]?.(expected, at) ?? expected;
+      }
+      chunked.watch(false);
+      return value;
+    };
+    for (const batch of batches) {
+      const kept: ValueChunk[] = [];
+      for (const [passing, failing] of batch) {
+        const [before, { bytes }] = [encodeValue(expected), chunked];
+        chunked.savepoint();
+        const changes = passing.flatMap((did) => {
+          expect(chunked.capture(run(did), 1)).toBe(true);
+          return chunked.takeChanges();
+        });
+        if (failing === null) {
+          kept.push(...changes);
+          continue;
+        }
+        run(failing);
+        expected = decodeValue(before) as Board;
+        expect(encodeValue(chunked.rollBack())).toEqual(before);
+        expect(chunked.bytes).toBe(bytes);
+      }
+      store.take(kept);
+      chunked.committed(null);
+      expect(encodeValue(store.value)).toEqual(encodeValue(expected));
+    }
+  },
+);
+
 test("a patch is rejected if it would change entry keys or their order", () => {
   const first = board();
   const pieces = new Store(first).pieces;

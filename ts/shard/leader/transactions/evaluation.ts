@@ -83,9 +83,9 @@ export class Evaluation {
 
   /** Packs and counts a result. Equal refusals share one object, which is encoded once. */
   pack(result: Result): PackedAnswer {
-    const answer = packAnswer(result);
     this.bytes += estimateResultBytes(result);
-    if (!isRefusal(answer)) return answer;
+    if (!(result instanceof Refusal)) return packAnswer(result);
+    const answer = packAnswer(result);
     const text = comparableText(answer);
     this.refusals ??= new Map();
     const known = this.refusals.get(text);
@@ -201,8 +201,7 @@ export class Evaluator {
       for (const _ of plan[1]) results.push(NO_RESULT);
     }
     if (culprits.length > 0) return null;
-    const refused: Culprit[] = [];
-    let [isAsExpected, isExact] = [true, true];
+    let isAsExpected = true;
     const duplicates = request.duplicates && new Set(request.duplicates);
     for (const [mustPass, ranges, place] of request.members ?? []) {
       const savepoints = new Map<StagedKey, Savepoint>();
@@ -210,15 +209,12 @@ export class Evaluator {
       if (outcome !== null && "type" in outcome) return outcome;
       isAsExpected &&= mustPass !== (outcome !== null);
       const isKept = outcome === null && duplicates?.has(place) !== true;
-      const [at, from] = ranges[0] ?? [0];
-      if (!isKept) refused.push(outcome ?? [at, from ?? 0]);
       for (const [key, savepoint] of savepoints) {
         if (outcome === null && duplicates) this.recordTerms(evaluation, key, savepoint, place);
         if (isKept) used.add(key);
-        else if (!this.rollBack(key, savepoint)) isExact = false;
+        else this.rollBack(key, savepoint);
       }
     }
-    if (!isExact) return { type: "retry", reason: "outdated", culprits: refused };
     if (request.type === "dryRun") return null;
     if (!isAsExpected)
       return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals() };
@@ -249,7 +245,7 @@ export class Evaluator {
     evaluation: Evaluation,
   ): Culprit | TransactionReply | null {
     const { keys, results, firstResults, environment } = evaluation;
-    // Large Maps go last, since their patches cannot be undone.
+    // Large Maps go last, since undoing a deletion sorts the whole Map.
     const rank = ([at]: OperationRange) => Number(keys[at]?.isChunked);
     for (const [at, from, end] of ranges.toSorted((a, b) => rank(a) - rank(b))) {
       const [key, [, operations]] = [keys[at] as StagedKey, plans[at] as KeyPlan];
@@ -279,8 +275,8 @@ export class Evaluator {
     return isCommand ? key.command(argument, given) : this.query(key, argument);
   }
 
-  private rollBack(key: StagedKey, savepoint: Savepoint): boolean {
-    return key.rollBack(savepoint, () => this.context.queues.values.refresh(key.cached));
+  private rollBack(key: StagedKey, savepoint: Savepoint): void {
+    key.rollBack(savepoint, () => this.context.queues.values.refresh(key.cached));
   }
 
   /** Not in a dry run, because a renewal changes the version that its draft relies on. */

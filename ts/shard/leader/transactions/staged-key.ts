@@ -136,7 +136,7 @@ export class StagedKey {
     return this.alarms !== null;
   }
 
-  /** Whether the value is a large Map, whose patches cannot be undone. */
+  /** Whether the value is a large Map, whose patches are expensive to undo. */
   get isChunked(): boolean {
     return this.chunked !== null;
   }
@@ -229,33 +229,31 @@ export class StagedKey {
     for (const term of this.terms.staged) this.terms.passed.add(term);
   }
 
+  /** Only the latest savepoint can be rolled back to. */
   savepoint(): Savepoint {
     const { steps, load, size, ends, chunked } = this;
+    chunked?.savepoint();
     return { steps, stepCount: steps.length, load, size, ends, chunked, terms: this.terms?.staged };
   }
 
-  /**
-   * Undoes all operations since a savepoint, including what a failed one did to the value. Returns
-   * `false` if one has changed a large Map. The key must not be committed then.
-   */
-  rollBack(savepoint: Savepoint, reload: () => CachedKey): boolean {
+  /** Undoes all operations since a savepoint, including what a failed one did to the value. */
+  rollBack(savepoint: Savepoint, reload: () => CachedKey): void {
     const { steps, stepCount, load, size, ends, chunked } = savepoint;
     [this.load, this.size, this.ends] = [load, size, ends];
     if (this.terms !== null) this.terms.staged = savepoint.terms ?? [];
-    if (chunked !== null && !this.isShared) {
-      if (this.chunked === chunked) this.value = chunked.revert();
-      return this.chunked === chunked && this.steps === steps && steps.length === stepCount;
-    }
     steps.length = stepCount;
     this.steps = steps;
-    if (this.readLastChange()) return true;
-    const committed = reload();
-    this.value = committed.value;
-    this.alarms = committed.alarms;
-    this.chunked = committed.chunked;
     this.encoded = null;
-    this.isShared = true;
-    return true;
+    if (chunked !== null && !this.isShared) {
+      // A value with alarms is never chunked.
+      [this.value, this.chunked, this.alarms] = [chunked.rollBack(), chunked, null];
+    } else if (!this.readLastChange()) {
+      const committed = reload();
+      this.value = committed.value;
+      this.alarms = committed.alarms;
+      this.chunked = committed.chunked;
+      this.isShared = true;
+    }
   }
 
   /** Releases the value after the last operation. */
@@ -264,6 +262,7 @@ export class StagedKey {
       this.decode();
       this.terms.staged = this.unique.termsOf(this.value);
     }
+    this.chunked?.releaseSavepoint();
     this.keepUnchangedChunks();
     this.value = undefined;
   }
