@@ -21,23 +21,14 @@ export class Reader {
   externalMaps: ExternalMaps | null = null;
   /** Whether decoded byte arrays are views on `bytes` instead of copies. */
   isZeroCopy = false;
-  private buffer: Buffer | null = null;
 
   constructor(bytes: Uint8Array = NO_BYTES, at: number = 0) {
     this.bytes = bytes;
     this.at = at;
   }
 
-  /** The same memory as a Buffer, for native string decoding. */
-  get text(): Buffer {
-    const { bytes } = this;
-    this.buffer ??= Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
-    return this.buffer;
-  }
-
   /** Switches to another input. */
   reset(bytes: Uint8Array, at: number = 0): void {
-    this.buffer = null;
     this.bytes = bytes;
     this.at = at;
   }

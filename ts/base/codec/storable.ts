@@ -1,6 +1,6 @@
 /** Validates a callback's return value before it becomes state. */
 import { describePath, nameInPath } from "./encoder.ts";
-import { describeUnclonable, hasMethods, kindOf, objectKind } from "./kind.ts";
+import { describeUnclonable, hasMethods, isPrimitive, kindOf, objectKind } from "./kind.ts";
 import { validateEncodable } from "./value.ts";
 
 /** Elements of a value mutated in place that are validated before it is stored. */
@@ -43,13 +43,13 @@ function findUnstorable(
   try {
     for (let i = 0; i < queue.length; i++) {
       const part = queue[i];
-      const type = typeof part;
-      const kind = type === "object" && part !== null ? objectKind(part as object) : null;
-      if (kind === "unclonable" || type === "function" || type === "symbol") {
+      if (isPrimitive(part)) continue;
+      const kind = typeof part === "object" ? objectKind(part as object) : "unclonable";
+      if (kind === "unclonable") {
         return `${describePath(paths?.[i] ?? "")} is ${describeUnclonable(part)}`;
       }
       if (kind === "plain" && hasMethods(part as object)) found = HAS_METHODS;
-      if (kind !== null) addParts(part as object, kind, paths?.[i] ?? "", queue, paths);
+      addParts(part as object, kind, paths?.[i] ?? "", queue, paths);
     }
   } catch {
     return "the value cannot be read: a getter or a Proxy throws";
@@ -93,8 +93,9 @@ export function addParts(
   } else if (kind === "plain") {
     for (const name in part) {
       if (queue.length >= partsMax) return;
-      if (!Object.hasOwn(part, name)) continue;
-      queue.push(Reflect.get(part, name));
+      // biome-ignore lint/suspicious/noPrototypeBuiltins: V8 knows the answer in this loop, but not that of `hasOwn`
+      if (!Object.prototype.hasOwnProperty.call(part, name)) continue;
+      queue.push((part as Record<string, unknown>)[name]);
       paths?.push(path + nameInPath(name));
     }
   }

@@ -112,10 +112,10 @@ export function copyBytes(from: Uint8Array, length: number, to: Uint8Array, star
 export function hasBytes(w: Writer, bytes: Uint8Array): boolean {
   const { length } = bytes;
   if (length !== w.length) return false;
-  // As in `copyBytes`.
-  if (length >= 96) return w.text.compare(bytes, 0, length, 0, length) === 0;
-  for (let at = 0; at < length; at++) if (w.bytes[at] !== bytes[at]) return false;
-  return true;
+  // A loop beats the native call for short inputs, and for those that differ early.
+  const looped = length < 96 ? length : 32;
+  for (let at = 0; at < looped; at++) if (w.bytes[at] !== bytes[at]) return false;
+  return looped === length || w.text.compare(bytes, 0, length, 0, length) === 0;
 }
 
 /** A longer length takes all five bytes of a varint, which leaves no room for padding. */

@@ -53,7 +53,7 @@ function createQueues(
       findRecords: () => Promise.reject(),
       ...{ findChunks: () => Buffer.alloc(0), lookupId: () => null, pendingHookEvents: () => null },
       ...{ findId: () => null, shardInfo: () => null },
-      ...{ mayPropose, shouldProposeEarly: () => false },
+      ...{ mayPropose, shouldProposeEarly: () => true },
       propose: (_group, number) => void written.push(`entry ${number}`),
     },
     ...{ group: 1, node: 1, time: new ReplicaContext(ignore) },
@@ -239,4 +239,25 @@ it("reports its pending commands, and proposes at the end of the turn in which a
   expect([pending, written]).toEqual([[1, 2, 2], []]);
   await scheduler.turnEnd();
   expect(written).toEqual(["entry 1"]);
+});
+
+it("an early entry is no smaller than those whose outcome the host has yet to handle", () => {
+  const { lines, key } = createQueues([], []);
+  const sender = new Senders().own(1, 1);
+  let request = 0;
+  const sizeOfNextEntry = () => {
+    const before = request;
+    do {
+      const other = new CachedKey(key.shard, ++request, request, 0, 0, 0);
+      lines.take(other, callOf(sender, request));
+      vi.advanceTimersByTime(1);
+    } while (!lines.isFull);
+    lines.flush();
+    return request - before;
+  };
+  expect(Array.from({ length: 4 }, sizeOfNextEntry)).toEqual([16, 16, 32, 64]);
+  for (const entry of [1, 2, 3]) lines.committed(entry, entry, 0, new Map(), 0);
+  expect(sizeOfNextEntry()).toBe(64);
+  lines.clear();
+  expect(sizeOfNextEntry()).toBe(16);
 });

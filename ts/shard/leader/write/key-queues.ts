@@ -395,6 +395,8 @@ export class KeyQueues {
     const executionMs = now - this.timedSince;
     if (executionMs < this.checkedMs + EARLY_CHECK_MS) return false;
     this.checkedMs = executionMs;
+    // The engine no longer counts an applied entry, but its callers wait until this tick ends.
+    if (length < this.inFlight.partCount) return false;
     const { engine, group } = this.context;
     return engine.shouldProposeEarly(group, this.executed, Math.floor(executionMs * 1000));
   }

@@ -198,6 +198,8 @@ export class InFlightEntries {
   private last = 0;
   /** The number of proposals that the engine has answered, including abandoned ones. */
   private answered = 0;
+  /** The number of batches and sections in flight. */
+  partCount = 0;
   /** The cumulative size of all proposals. */
   bytes = 0;
   /** The recent commit latency. It rises by at most 1 ms per entry, to ignore outliers. */
@@ -225,6 +227,7 @@ export class InFlightEntries {
   /** Registers an entry and returns its proposal number. */
   add(parts: readonly (CachedKey | ControlSection)[], first: number, bytes: number): number {
     this.bytes += bytes;
+    this.partCount += parts.length;
     this.entries.push(new ProposedEntry(++this.last, parts, first, bytes));
     return this.last;
   }
@@ -237,6 +240,7 @@ export class InFlightEntries {
     const entry = (
       at === 0 ? this.entries.shift() : this.entries.splice(at, 1)[0]
     ) as ProposedEntry;
+    this.partCount -= entry.parts.length;
     this.commitMs = Math.min(performance.now() - entry.since, this.commitMs + 1);
     return entry;
   }
@@ -260,7 +264,7 @@ export class InFlightEntries {
 
   /** Abandons all entries. */
   clear(): void {
-    this.entries.length = 0;
+    this.entries.length = this.partCount = 0;
   }
 
   private placeOf(number: number): number {
