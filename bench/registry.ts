@@ -32,6 +32,7 @@ import {
 import { gets, mixed, sets, updates } from "./workloads/registers.ts";
 import { replicas } from "./workloads/replicas.ts";
 import { resting } from "./workloads/resting.ts";
+import { restorePoints } from "./workloads/restore-points.ts";
 import { restores } from "./workloads/restores.ts";
 import { rolling } from "./workloads/rolling.ts";
 import { sellOut } from "./workloads/sell-out.ts";
@@ -67,7 +68,7 @@ export const WORKLOADS: readonly Workload[] = [
   ],
   ...[cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, restores, importing, idle, idleMembers, idleQueues],
-  ...[transactions, sellOut, setMany],
+  ...[transactions, sellOut, setMany, restorePoints],
 ];
 
 /** Selects workloads by name, in suite order. Throws on an unknown name. */

@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (90835533ac401109) by `npm run build`. Private.
+// Generated from crates/addon/src (27146f74d9e64352) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for

@@ -5,7 +5,7 @@
  * npm run test:chaos -- [--seconds N] [--seed N] [--nodes N] [--rounds N]
  *                       [--faults "kill,leave"] [--against FOLDER]
  *                       [--local-reads | --client-reads | --transactions | --queue | --indexes |
- *                        --disasters]
+ *                        --restore-points | --disasters]
  * ```
  *
  * With `--against`, processes start on an earlier checkout's build and are upgraded one by one.
@@ -14,6 +14,7 @@
  * With `--transactions`, the load is transactions, whose histories Porcupine judges. It needs Go.
  * With `--queue`, workers run behind a backlog while transactions add jobs.
  * With `--indexes`, keys race for unique terms, and every index is compared with a scan.
+ * With `--restore-points`, random points of a transfer load are restored. It needs `minio`.
  * With `--disasters`, clusters instead lose their majority permanently and are recovered.
  */
 import { resolve } from "node:path";
@@ -33,13 +34,21 @@ const { values } = parseArgs({
     transactions: { type: "boolean" },
     queue: { type: "boolean" },
     indexes: { type: "boolean" },
+    "restore-points": { type: "boolean" },
     disasters: { type: "boolean" },
     rounds: { type: "string", default: "1" },
   },
 });
 
 await script(async () => {
-  const loads = ["local-reads", "client-reads", "transactions", "queue", "indexes"];
+  const loads = [
+    "local-reads",
+    "client-reads",
+    "transactions",
+    "queue",
+    "indexes",
+    "restore-points",
+  ];
   const unused = ["seconds", "nodes", "faults", "against", ...loads].find((name) => name in values);
   if (values.disasters && unused !== undefined)
     throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
@@ -74,6 +83,7 @@ function testName() {
   if (values.transactions) return "transactions.long";
   if (values.queue) return "queue.long";
   if (values.indexes) return "indexes.long";
+  if (values["restore-points"]) return "restore-points.long";
   if (values["client-reads"]) return "client-reads";
   return values["local-reads"] ? "local-reads" : "chaos";
 }

@@ -52,6 +52,10 @@ const RUNS = [
     () => node("chaos.mjs", "--transactions", "--seed", seed, "--rounds", rounds),
   ],
   ["chaos with a queue", () => node("chaos.mjs", "--queue", "--seed", seed, "--rounds", rounds)],
+  [
+    "chaos with restore points",
+    () => node("chaos.mjs", "--restore-points", "--seed", seed, "--rounds", rounds),
+  ],
   ["rolling upgrades", () => node("test-upgrade.mjs", "--seed", seed, "--rounds", upgrades)],
   ["short-lived instances", () => churnInstances()],
   ["other platforms", () => node("platforms.mjs")],

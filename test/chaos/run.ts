@@ -22,6 +22,7 @@ import {
   withTimeout,
 } from "./nemesis.ts";
 import { checkProgress } from "./progress.ts";
+import { PointDestination } from "./restore-points.ts";
 import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
 import { checkQueueHistory, queueFile, readQueueHistory } from "./support/queue-histories.ts";
@@ -50,6 +51,8 @@ export interface Settings {
   readonly queue?: boolean;
   /** Adds races for unique terms, and compares every index with a scan after each fault. */
   readonly indexes?: boolean;
+  /** Adds transfers and restore points in this kind of destination, and finishes the round. */
+  readonly restorePoints?: "directory" | "s3";
   say(line: string): void;
 }
 
@@ -82,10 +85,11 @@ const TWO_AT_ONCE = 0.35;
 
 /** Runs the test and returns the violations found. */
 export async function runChaos(settings: Settings): Promise<readonly string[]> {
-  const { seed, nodes, say } = settings;
-  const testbed = await Testbed.make(nodes + 1, String(seed));
+  const { seed, nodes, restorePoints, say } = settings;
+  const testbed = await Testbed.make(nodes + 1, String(seed), restorePoints === "s3");
   for (const skipped of testbed.skipped) say(`skipped: ${skipped}`);
-  const run = new Run(settings, testbed);
+  const points = restorePoints && (await PointDestination.open(restorePoints, testbed.directory));
+  const run = new Run(settings, testbed, points);
   activeRuns.add(run);
   const faults = await run.all();
   if (faults.length === 0) await end(run, false);
@@ -123,6 +127,7 @@ class Run implements ChaosCluster {
   readonly random: () => number;
   instance: ChaosNode | undefined;
   private readonly settings: Settings;
+  private readonly points: PointDestination | undefined;
   private isSplitting = false;
   /** If replicas moved, several of them may have served one node's stale queries. */
   private haveReplicasMoved = false;
@@ -132,15 +137,19 @@ class Run implements ChaosCluster {
   private hasPuts = false;
   private readonly followerReads = new Map<string, Record<string, number>>();
 
-  constructor(settings: Settings, testbed: Testbed) {
+  constructor(settings: Settings, testbed: Testbed, points: PointDestination | undefined) {
     this.settings = settings;
+    this.points = points;
     this.testbed = testbed;
     this.random = seeded(settings.seed);
     const { nodeEnvs } = testbed;
     const seeds = nodeEnvs.slice(0, settings.nodes).map(({ address }) => address);
     this.nodes = nodeEnvs.slice(0, -1).map((nodeEnv, at) => {
       const zone = at < settings.nodes ? ("abc"[at % 3] as string) : "callers";
-      return new ChaosNode(at, zone, nodeEnv, { seeds, ...OPTIONS });
+      if (points === undefined) return new ChaosNode(at, zone, nodeEnv, { seeds, ...OPTIONS });
+      const environment = { ...nodeEnv.environment, ...points.environment };
+      const options = { seeds, ...OPTIONS, backup: points.option, workflowLockPeriod: 5_000 };
+      return new ChaosNode(at, zone, { ...nodeEnv, environment }, options);
     });
   }
 
@@ -162,6 +171,10 @@ class Run implements ChaosCluster {
       wrong.push("no forwarded read was answered by a leader's engine");
     if (this.settings.transactions) wrong.push(...(await this.finishTransactions()));
     if (this.settings.queue) wrong.push(...(await this.finishQueue()));
+    if (this.points !== undefined) {
+      await Promise.all(this.nodes.map((node) => node.kill()));
+      wrong.push(...(await this.points.checkAll(this.random, this.settings.say)));
+    }
     return [...unread, ...wrong, ...this.checkRecorded()];
   }
 
@@ -254,9 +267,11 @@ class Run implements ChaosCluster {
     const { nodes, localReads, transactions, queue, indexes } = this.settings;
     const isServing = node.index < nodes;
     const reads = isServing ? READ_HEAVY_WORK : FORWARDING_WORK;
-    const mix = { ...(localReads && reads), ...((transactions || queue || indexes) && LIGHT_WORK) };
+    const isLight = transactions || queue || indexes || this.points !== undefined;
+    const mix = { ...(localReads && reads), ...(isLight && LIGHT_WORK) };
     await node.call("work", { ...WORK, ...mix, callOptions: CALL_OPTIONS });
     if (transactions) await node.call("transact", this.transactionFiles()[node.index], !isServing);
+    if (this.points) await node.call("transfer", this.transactionFiles()[node.index]);
     if (queue && isServing) await node.call("useQueue", this.queueFiles()[node.index]);
     if (indexes) await node.call("useIndexes", !isServing);
   }
@@ -332,7 +347,7 @@ class Run implements ChaosCluster {
   /** Injects faults in shuffled rounds, each kind once per round. */
   private async injectFaults(): Promise<void> {
     const { seconds, only, say } = this.settings;
-    const wanted = [...FAULTS, failMinority, churn].filter(
+    const wanted = [...FAULTS, failMinority, churn, ...(this.points?.faults ?? [])].filter(
       ({ name }) => only?.includes(name) ?? true,
     );
     const possible = wanted.filter((fault) => {
@@ -347,7 +362,8 @@ class Run implements ChaosCluster {
     });
     const start = performance.now();
     const progress = () => (performance.now() - start) / (seconds * 1000);
-    const finishesRound = this.hasLocalReads || this.settings.queue || this.settings.indexes;
+    const { queue, indexes, restorePoints } = this.settings;
+    const finishesRound = this.hasLocalReads || queue || indexes || restorePoints;
     let left: Fault[] = [];
     let isUpgrading = false;
     while (progress() < 1 || isUpgrading || (finishesRound && left.length > 0)) {
@@ -391,6 +407,7 @@ class Run implements ChaosCluster {
     await this.waitForRecovery(after);
     await checkProgress(this.nodes, `after: ${after}`);
     if (this.settings.indexes) await this.compareIndexes(after);
+    await this.points?.checkAfter(this, after);
   }
 
   /** Stops the writers, compares the indexes, and changes the keyspaces' number of shards. */

@@ -6,7 +6,10 @@ import { EARLIER } from "./support/chaos-node.ts";
 interface ShortRun {
   /** The option of `npm run test:chaos` that selects the test. */
   readonly flag: string;
-  readonly workload: Pick<Settings, "localReads" | "transactions" | "queue" | "indexes">;
+  readonly workload: Pick<
+    Settings,
+    "localReads" | "transactions" | "queue" | "indexes" | "restorePoints"
+  >;
   readonly defaultSeed: number;
   /** Separated by commas. The default run injects each of these once. */
   readonly defaultFaults: string;

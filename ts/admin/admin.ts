@@ -10,8 +10,10 @@ import { checkBackupOptions, checkRestoreOptions, checkStatusOptions } from "./b
 import { ClusterSource } from "./backup/source.ts";
 import { ClusterTarget } from "./backup/target.ts";
 import { verifyBackup } from "./backup-file/open.ts";
+import { listPoints, type RestorePoint } from "./backup-file/points/catalog.ts";
 import { restoreBackup } from "./backup-file/restore.ts";
 import { saveBackup } from "./backup-file/save.ts";
+import { openStorage } from "./backup-file/storage/open.ts";
 import type {
   BackupOptions,
   BackupView,
@@ -364,17 +366,34 @@ export class AdminFunctions {
    * Verifies every byte of a backup. Needs no cluster or active node.
    *
    * @param directory - The backup's directory, or `s3://bucket/prefix`.
-   * @param options - Progress and cancellation.
+   * @param options - Progress, cancellation, and the time of a restore point other than the newest.
    * @returns The backup's manifest.
    * @throws `BACKUP_DAMAGED`, naming the file and the damage.
    * @throws `BACKUP_FAILED` if the files cannot be read.
    */
   async backupStatus(
     directory: string,
-    options: Pick<BackupOptions, "onProgress" | "signal"> = {},
+    options: Pick<RestoreOptions, "onProgress" | "signal" | "time"> = {},
   ): Promise<BackupView> {
     const given = checkStatusOptions(options);
     return verifyBackup(requireString("directory", directory), given);
+  }
+
+  /**
+   * Lists the restore points that the `backup` option has written. Needs no cluster or active node.
+   *
+   * @param location - A directory or `s3://bucket/prefix`.
+   * @returns The points, cluster by cluster and oldest first. Pass one's `location` and `time` to `restore`.
+   * @throws `BACKUP_FAILED` if the location cannot be read.
+   */
+  async restorePoints(location: string): Promise<RestorePoint[]> {
+    checkArguments(arguments, {
+      usage: "admin.restorePoints(location)",
+      count: 1,
+      remedy: "Filter the result to select points.",
+    });
+    const storage = await openStorage(requireString("location", location));
+    return listPoints(storage).finally(() => storage.close());
   }
 
   /**

@@ -1,5 +1,6 @@
 /** The public API that parts are built on. `index.ts` exports it together with the nodes and the store. */
 export type { AdminFunctions } from "../admin/admin.ts";
+export type { RestorePoint } from "../admin/backup-file/points/catalog.ts";
 export type * from "../admin/backup-file/types.ts";
 export type { KeysOptions } from "../admin/data.ts";
 export type { GroupWithoutLeader, MemberState } from "../admin/group-survey.ts";

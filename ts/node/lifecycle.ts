@@ -1,6 +1,7 @@
 /** The lifecycle of a node, from `activate` to `close`. */
 
 import { AdminFunctions } from "../admin/admin.ts";
+import { openStorage } from "../admin/backup-file/storage/open.ts";
 import { Dashboard } from "../admin/dashboard/dashboard.ts";
 import type { Route } from "../admin/http/route.ts";
 import { AdminServer } from "../admin/http/server.ts";
@@ -78,6 +79,16 @@ async function startService({ core, keyspaces }: Gateway): Promise<KeyspaceServi
   const service = await KeyspaceService.start(core, keyspaces);
   if (core.sharedMember === undefined) new RouteServer(core, keyspaces, service);
   return service;
+}
+
+/** Contacts nothing, since an unreachable store must not keep a node from starting. @throws `INVALID_OPTION` */
+async function checkDestination({ backup }: NodeSettings): Promise<void> {
+  if (backup === undefined) return;
+  const storage = await openStorage(backup.to).catch((cause: unknown) => {
+    const message = `backup.to cannot be used: ${asError(cause).message}`;
+    throw new RaftKVError("INVALID_OPTION", message, { cause });
+  });
+  await storage.close();
 }
 
 /** `RaftFleet.admin` for the node that `member` returns. */
@@ -433,6 +444,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   private async open(zone: string, settings: NodeSettings, state: Activating): Promise<void> {
     let server: AdminServer | undefined;
     try {
+      await checkDestination(settings);
       // Start this first, so that probes are answered while the node waits for peers.
       if (settings.admin !== undefined) server = await this.serve(settings.admin);
       const gateway = await this.join(zone, await withLoopbackSecurity(settings), state);
@@ -448,6 +460,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   private async openShared(zone: string, settings: NodeSettings, state: Activating): Promise<void> {
     let core: Core | undefined;
     try {
+      await checkDestination(settings);
       const secured = await withLoopbackSecurity(settings);
       const inMemory = { ...secured, dataDir: ":memory:" };
       core = await Core.openAlone(zone, inMemory, this.events, [], this.openEngine);

@@ -343,6 +343,11 @@ serve(node, {
     if (isClient) client ??= await connect({ seeds: options.seeds, logger: loggerOf() });
     transactions.start((client ?? node).kv, isClient ? "client" : "member");
   },
+  transfer: (file) => {
+    transactions ??= new TransactionWork(file, now);
+    transactions.startTransfers(node.kv);
+  },
+  status: () => node.fleet.admin.status(),
   finishTransactions: (epochs) => transactions.finish(node.kv, epochs),
   useQueue: async (file) => {
     const { openQueue } = await load("raft-kv/parts", "parts.mjs");

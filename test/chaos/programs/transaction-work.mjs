@@ -81,14 +81,7 @@ export class TransactionWork {
 
   /** `via` labels the calls as those of a member or a client. */
   start(kv, via) {
-    const repeat = async (name, pauseMs, work) => {
-      const progress = trackProgress(`the ${via} that ${name}`);
-      while (this.isRunning) {
-        if (await work()) progress.completed();
-        await sleep(Math.random() * pauseMs);
-      }
-      progress.end();
-    };
+    const repeat = (name, pauseMs, work) => this.repeat(`the ${via} that ${name}`, pauseMs, work);
     this.isRunning = true;
     this.loops.push(
       repeat("appends", 250, () => this.appendAndRead(kv, via)),
@@ -98,6 +91,23 @@ export class TransactionWork {
       ),
       ...(via === "member" ? [repeat("polls", 10, () => this.pollLists(kv))] : []),
     );
+  }
+
+  /** Only transfers, so often that one is nearly always in flight. */
+  startTransfers(kv) {
+    this.isRunning = true;
+    this.loops.push(
+      this.repeat("the member that transfers", 20, () => this.transfer(kv, "member")),
+    );
+  }
+
+  async repeat(who, pauseMs, work) {
+    const progress = trackProgress(who);
+    while (this.isRunning) {
+      if (await work()) progress.completed();
+      await sleep(Math.random() * pauseMs);
+    }
+    progress.end();
   }
 
   async stop() {

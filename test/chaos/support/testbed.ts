@@ -35,8 +35,11 @@ export class Testbed {
     this.skipped = parts.skipped;
   }
 
-  /** Prepares `stable` nodes, plus one slot without a small disk for short-lived instances. */
-  static async make(stable: number, name: string): Promise<Testbed> {
+  /**
+   * Prepares `stable` nodes, plus one slot without a small disk for short-lived instances. With
+   * `sharesLoopback`, they can reach this process's servers, and cannot be partitioned.
+   */
+  static async make(stable: number, name: string, sharesLoopback = false): Promise<Testbed> {
     const nodes = stable + 1;
     const directory = mkdtempSync(join(tmpdir(), `raft-kv-chaos-${name}-`));
     const skipped: string[] = [];
@@ -49,7 +52,9 @@ export class Testbed {
       skipped.push(`${what}: ${result.why}`);
       return undefined;
     };
-    const network = tried("a network of its own", () => new Network(nodes));
+    const network = sharesLoopback
+      ? undefined
+      : tried("a network of its own", () => new Network(nodes));
     const wallClocks = tried("jumps of the wall clock", () => new WallClocks(directory));
     const canShiftClocks = tried("shifted monotonic clocks", () => tryShifting() ?? true) ?? false;
     const disks = new Map<number, Disk>();

@@ -63,7 +63,7 @@ class Cluster {
         syncDirectory: async () => undefined,
         hasData: () => this.hasData,
         hasPointsOfOthers: async () => this.hasPointsOfOthers,
-        hasPoint: async () => !this.blind.has(node),
+        hasPointSince: async () => !this.blind.has(node),
         write: (signal, beforeCommit) => this.write(node, signal, beforeCommit),
         expire: async () => void this.expiries++,
         warn: ({ message }) => this.warnings.push(message),

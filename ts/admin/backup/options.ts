@@ -38,8 +38,12 @@ export function checkBackupOptions(options: unknown): BackupOptions {
 }
 
 /** @throws `INVALID_ARGUMENT`, `INVALID_OPTION` */
-export function checkStatusOptions(options: unknown): BackupOptions {
-  return checkCommonOptions("backupStatus", options, STATUS_NAMES);
+export function checkStatusOptions(
+  options: unknown,
+): BackupOptions & { readonly time: number | undefined } {
+  const common = checkCommonOptions("backupStatus", options, ["time", ...STATUS_NAMES]);
+  const { time } = options as RestoreOptions;
+  return { ...common, time: time === undefined ? undefined : readRestoreTime(time) };
 }
 
 function checkCommonOptions(of: string, options: unknown, names: readonly string[]): BackupOptions {

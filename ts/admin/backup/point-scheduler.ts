@@ -43,7 +43,7 @@ export interface PointSchedulerPorts {
   syncDirectory(): Promise<void>;
   hasData(): boolean;
   hasPointsOfOthers(signal: AbortSignal): Promise<boolean>;
-  hasPoint(id: string, signal: AbortSignal): Promise<boolean>;
+  hasPointSince(time: number, signal: AbortSignal): Promise<boolean>;
   /** The point becomes visible only after `beforeCommit` has resolved. */
   write(
     signal: AbortSignal,
@@ -250,7 +250,7 @@ export class PointScheduler {
       }
       const isRecent = performance.now() - checked.at < RECHECK_INTERVALS * settings.every;
       if (checked.node === last.node && (isRecent || this.destinationProblem === undefined)) return;
-      const problem = await ports.hasPoint(last.id, this.closing.signal).then(
+      const problem = await ports.hasPointSince(last.time, this.closing.signal).then(
         (isFound) => (isFound ? undefined : notShared(last)),
         (error: unknown) => `cannot read the restore points: ${messageOf(error)}`,
       );

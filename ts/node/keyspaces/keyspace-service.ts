@@ -1,6 +1,7 @@
 /** The service that `RaftKV.init` starts. */
 import { randomUUID } from "node:crypto";
 import { CutCoordinator } from "../../admin/backup/cut-coordinator.ts";
+import { PointScheduler } from "../../admin/backup/point-scheduler.ts";
 import type { SurveyedShard } from "../../admin/shard-survey.ts";
 import type { ShardInformation } from "../../admin/types.ts";
 import { checkElectionTimeout } from "../../admin/versions.ts";
@@ -44,6 +45,7 @@ import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
 import { crowdedExplicitShards, plannerPorts } from "../wiring/planner-ports.ts";
 import { NodeReporterPorts } from "../wiring/reporter-ports.ts";
+import { restorePointPorts } from "../wiring/restore-point-ports.ts";
 import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
 import { labelsOf } from "./built-in-modules.ts";
 import { findIndex, INDEXES_LEVEL, noSuchIndex } from "./declared-indexes.ts";
@@ -115,6 +117,7 @@ export class KeyspaceService extends KeyspaceAccess {
       void service.hosted.bindAll();
       service.executor?.wake();
       service.planner?.wake();
+      core.restorePoints?.directoryChanged();
       service.thresholdChecks.addHalves(service.ports.directory());
     };
     keyspaces.onDirectoryLeader = (leading) => service.lead(leading);
@@ -134,11 +137,16 @@ export class KeyspaceService extends KeyspaceAccess {
     service.reporter.start();
     await service.hosted.bindAll();
     new OpenHandler(core, keyspaces, service).listen();
+    const { backup } = core.settings;
+    if (backup !== undefined) {
+      const admin = new NodeAdminPorts(core, keyspaces, async () => service);
+      core.restorePoints = new PointScheduler(restorePointPorts(core, admin, backup), backup);
+    }
     return service;
   }
 
   /** Stops the background tasks. */
-  close(): void {
+  async close(): Promise<void> {
     this.hosted.stop();
     this.adoption.stop();
     this.reporter.stop();
@@ -147,6 +155,7 @@ export class KeyspaceService extends KeyspaceAccess {
     this.keyspaces.onDirectoryChange = undefined;
     this.keyspaces.onDirectoryLeader = undefined;
     this.keyspaces.onShardApplied = undefined;
+    await this.core.restorePoints?.close();
   }
 
   /** Registers a keyspace; resolves when its first shards serve. All members bind `hosted`. */

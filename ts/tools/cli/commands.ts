@@ -17,6 +17,7 @@ import { queue } from "./commands/queue.ts";
 import { recover } from "./commands/recover.ts";
 import { merge, split } from "./commands/resharding.ts";
 import { restore } from "./commands/restore.ts";
+import { restorePoints } from "./commands/restore-points.ts";
 import { safeToStop } from "./commands/safe-to-stop.ts";
 import { schedules } from "./commands/schedules.ts";
 import { serve } from "./commands/serve.ts";
@@ -33,7 +34,7 @@ export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
   Maintenance: [transferLeader, drain, safeToStop, split, merge],
   Data: [keys, get, set, deleteKey, query, command, index, queue, exportData, importData],
-  "Backup and recovery": [backup, restore, abandonRestore, recover],
+  "Backup and recovery": [backup, restorePoints, restore, abandonRestore, recover],
   Diagnostics: [verify, sysdump],
   "Getting started": [demo, init],
 };

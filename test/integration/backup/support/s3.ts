@@ -24,6 +24,8 @@ export function useMinio(): () => Minio {
 
 /** What the proxy does with a request. */
 export type Fault =
+  /** Answers as MinIO does when its disk is full. */
+  | "full"
   /** Never answers. */
   | "stall"
   /** Drops the connection before the server sees the request. */
@@ -46,6 +48,12 @@ export async function startFaultyProxy(endpoint: string, rule: FaultRule): Promi
     const { method, url, headers } = incoming;
     const fault = await rule(`${method} ${url}`);
     if (fault === "stall") return;
+    if (fault === "full") {
+      const error = "<Code>XMinioStorageFull</Code><Message>The drive is full.</Message>";
+      return void incoming
+        .resume()
+        .on("end", () => response.writeHead(507).end(`<Error>${error}</Error>`));
+    }
     if (fault === "cut") return void response.destroy();
     const answer = async (reply: IncomingMessage) => {
       const body = Buffer.concat(await reply.toArray());

@@ -1,4 +1,5 @@
 /** `raft-kv backup DIR`, `raft-kv abandon-restore` */
+import { readRestoreTime } from "../../../admin/backup/restore-time.ts";
 import { verifyBackup } from "../../../admin/backup-file/open.ts";
 import { saveBackup } from "../../../admin/backup-file/save.ts";
 import type {
@@ -50,6 +51,7 @@ export const backup: CliCommand = {
     },
     "lost-from": { type: "string", help: "DIR: copy the lost shards from this earlier backup" },
     status: { type: "boolean", help: "verify and describe an existing backup" },
+    time: { type: "string", help: "TIME: with --status, the last restore point up to this time" },
   },
   async run({ server, screen, json, positionals: given, options }) {
     const directory = given[0] as string;
@@ -62,10 +64,13 @@ export const backup: CliCommand = {
       throw new UsageError("--lost-from needs --lost: the shards to copy from that backup");
     if (options.status === true && (keyspaces ?? lost) !== undefined)
       throw new UsageError("--status checks the whole backup: omit --keyspaces and --lost");
+    if (options.time !== undefined && options.status !== true)
+      throw new UsageError("--time selects a restore point to verify: add --status");
+    const time = options.time === undefined ? undefined : readRestoreTime(options.time);
     const how = { keyspaces, lost, lostFrom, onProgress };
     const view =
       options.status === true
-        ? await verifyBackup(directory, { onProgress })
+        ? await verifyBackup(directory, { onProgress, time })
         : await interruptible((signal) =>
             saveBackup(new RemoteCluster(server, signal), directory, { ...how, signal }),
           );

@@ -1,0 +1,148 @@
+/** The `backup` option on real nodes, with a directory as the destination. */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import {
+  type NodeOptions,
+  openStore,
+  RaftFleet,
+  type RaftKVNode,
+  type RestorePoint,
+} from "../../../ts/index.ts";
+import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
+import { json, raftKv } from "../cli/support.ts";
+import { metricOf } from "../node/support/metrics.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
+import { openBank, PATIENT } from "../transactions/bank.ts";
+
+const ACCOUNTS = Array.from({ length: 12 }, (_, at) => `account-${at}`);
+const OPENING_BALANCE = 1_000_000;
+
+const destination = () => ({ to: join(scratchDirectory(), "points"), every: 1_000 });
+const statusOf = async ({ fleet }: RaftKVNode) => (await fleet.admin.status()).restorePoints;
+
+async function startStore(options: NodeOptions) {
+  const node = await openNode({ statsCollectionInterval: 50, ...options });
+  return { node, store: await openStore({ kv: node.kv }) };
+}
+
+/** Waits for a point that began after this call. */
+function nextPoint(node: RaftKVNode) {
+  const now = Date.now();
+  return eventually("a new point", async () => {
+    await sleep(50);
+    const last = (await statusOf(node))?.last;
+    return last != null && Date.parse(last.time) - last.durationMs > now && last;
+  });
+}
+
+test("every point of running transfers has the total, through a split and the writer's death", async () => {
+  const backup = destination();
+  const cluster = await createTestCluster({
+    options: { backup, workflowLockPeriod: 2_000 },
+    start: (node) => openBank(node),
+    timeout: 60_000,
+  });
+  onTestFinished(() => cluster.close());
+  await cluster.settled();
+  const [first] = cluster.nodes as [TestNode];
+  const opening = first.kv.atomic();
+  for (const key of ACCOUNTS) opening.command("bank", key, { add: OPENING_BALANCE });
+  await opening.commit(PATIENT);
+  const opened = await nextPoint(first);
+  const writer = cluster.nodes.find(({ name }) => name === opened.node) as TestNode;
+  const caller = cluster.nodes.find((node) => node !== writer) as TestNode;
+  let isRunning = true;
+  const transfer = async (turn: number) => {
+    for (; isRunning; turn += 5) {
+      const move = caller.kv.atomic();
+      move.command("bank", ACCOUNTS[turn % 12] as string, { add: -1 });
+      move.command("bank", ACCOUNTS[(turn + 1) % 12] as string, { add: 1 });
+      // A transfer may fail while its shard has no leader.
+      await move.commit(PATIENT).catch(() => undefined);
+      await sleep(2);
+    }
+  };
+  const transfers = Promise.all([0, 6].map(transfer));
+  try {
+    await cluster.split("bank");
+    await nextPoint(caller);
+    await cluster.kill(writer);
+    expect((await nextPoint(caller)).node).not.toBe(writer.name);
+  } finally {
+    isRunning = false;
+    await transfers;
+  }
+  expect(metricOf(await caller.fleet.metrics(), "restore_point_age_seconds")).toBeLessThan(60);
+  await cluster.close();
+
+  const points = await RaftFleet.admin.restorePoints(backup.to);
+  const node = await openNode();
+  const bank = await openBank(node);
+  const states = new Set<string>();
+  for (const { time } of points
+    .filter((point) => point.time >= Date.parse(opened.time))
+    .slice(-6)) {
+    await node.fleet.admin.restore(backup.to, { time, exact: true });
+    const balances = await Promise.all(ACCOUNTS.map((key) => bank.query(key, "balance")));
+    expect(balances.reduce((sum, it) => (sum ?? 0) + (it ?? 0), 0)).toBe(12 * OPENING_BALANCE);
+    states.add(balances.join());
+  }
+  expect(states.size).toBeGreaterThan(0);
+});
+
+test("a new cluster with the same option restores the old one's data, and expires none of it", async () => {
+  const backup = destination();
+  const old = await startStore({ backup });
+  await old.store.set("owner", "Ada");
+  await nextPoint(old.node);
+  await old.node.close();
+  const before = await RaftFleet.admin.restorePoints(backup.to);
+
+  const { node, store } = await startStore({ backup: { ...backup, keep: 1_000 } });
+  await eventually("the wait", async () => (await statusOf(node))?.state === "waiting for data");
+  expect(await RaftFleet.admin.restorePoints(backup.to)).toEqual(before);
+  expect(metricOf(await node.fleet.metrics(), "restore_point_age_seconds")).toBeNaN();
+  await node.fleet.admin.restore(backup.to);
+  expect(await store.get("owner")).toBe("Ada");
+
+  const { id } = await nextPoint(node);
+  await eventually("the expiry of its first point", async () => {
+    await sleep(100);
+    return (await RaftFleet.admin.restorePoints(backup.to)).every((point) => point.id !== id);
+  });
+  expect(await RaftFleet.admin.restorePoints(backup.to)).toEqual(expect.arrayContaining(before));
+});
+
+test("an unusable destination is reported once, and stops neither calls nor close", async () => {
+  const backup = destination();
+  writeFileSync(backup.to, "a file");
+  const { node, store } = await startStore({ backup, admin: { port: 0 } });
+  const warnings: string[] = [];
+  node.kv.events.on("warning", ({ message }) => warnings.push(message));
+  await eventually("two failures", async () => ((await statusOf(node))?.failures ?? 0) >= 2);
+  await store.set("owner", "Ada");
+  expect(warnings.filter((text) => text.includes(backup.to)).length).toBeLessThanOrEqual(1);
+  expect(metricOf(await node.fleet.metrics(), "restore_point_failures")).toBeGreaterThan(1);
+  const { output } = await raftKv(["status", "--connect", node.fleet.adminAddress as string]);
+  expect(output).toMatch(/^backup +failing; no point yet \(every 1 s to .*points\)$/m);
+  expect(output).toMatch(/^! node-\w+ could not write a restore point at .*points/m);
+});
+
+test("the CLI lists the points through the cluster and offline, and verifies one", async () => {
+  const backup = destination();
+  const { node, store } = await startStore({ backup, admin: { port: 0 } });
+  await store.set("owner", "Ada");
+  const { time } = await nextPoint(node);
+  await store.set("guest", "Grace");
+  await nextPoint(node);
+  const at = ["--connect", node.fleet.adminAddress as string];
+  const listed = (await json(raftKv(["restore-points", "--json", ...at]))) as RestorePoint[];
+  expect(listed).toContainEqual(expect.objectContaining({ time: Date.parse(time), keys: 1 }));
+  await node.close();
+  const { output } = await raftKv(["restore-points", backup.to, "--limit", "1"]);
+  expect(output).toMatch(/^cluster raft-kv \(.+\): \d+ points since .*\n.* ago █[█·]+ now\n/);
+  const verified = raftKv(["backup", "--status", backup.to, "--time", time, "--json"]);
+  expect(await json(verified)).toMatchObject({ keys: 1 });
+});

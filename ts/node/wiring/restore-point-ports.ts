@@ -1,0 +1,79 @@
+/** Connects the scheduler of restore points to a member and its destination. */
+import type { PointSchedulerPorts } from "../../admin/backup/point-scheduler.ts";
+import { ClusterSource } from "../../admin/backup/source.ts";
+import { listPoints } from "../../admin/backup-file/points/catalog.ts";
+import { expirePoints } from "../../admin/backup-file/points/expire.ts";
+import { writePoint } from "../../admin/backup-file/points/write.ts";
+import { openStorage } from "../../admin/backup-file/storage/open.ts";
+import type { BackupStorage } from "../../admin/backup-file/storage/storage.ts";
+import { isRestoring } from "../../admin/diagnostics/restores.ts";
+import type { AdminPorts } from "../../admin/ports.ts";
+import { emptyReport } from "../../cluster/directory/commands.ts";
+import { RESTORE_POINTS_LEVEL } from "../../cluster/placement/restore-points.ts";
+import type { RestorePointSettings } from "../../config/options/backup-options.ts";
+import type { Core } from "../core/core.ts";
+
+/** Implements `PointSchedulerPorts`. */
+export function restorePointPorts(
+  core: Core,
+  admin: AdminPorts,
+  settings: RestorePointSettings,
+): PointSchedulerPorts {
+  const withStorage = async <T>(use: (storage: BackupStorage) => Promise<T>): Promise<T> => {
+    const storage = await openStorage(settings.to);
+    return use(storage).finally(() => storage.close());
+  };
+  const points = (signal: AbortSignal) => withStorage((it) => listPoints(it, { signal }));
+  return {
+    node: core.nodeId,
+    nodeName: core.nodeName,
+    lockPeriod: core.settings.workflowLockPeriod,
+    record: () => core.fleet.restorePoints,
+    async send(command) {
+      await core.features.require(RESTORE_POINTS_LEVEL);
+      return (await core.fleetCommand(command)).holdsLock;
+    },
+    isRestoring: () => isRestoring(admin.directory()),
+    async syncDirectory() {
+      await admin.directoryCommand(emptyReport(Date.now()));
+    },
+    hasData: () => hasData(admin),
+    hasPointsOfOthers: async (signal) =>
+      (await points(signal)).some(({ clusterId }) => clusterId !== core.fleet.clusterId),
+    hasPointSince: async (time, signal) =>
+      (await points(signal)).some((it) => it.clusterId === core.fleet.clusterId && it.time >= time),
+    write: (signal, beforeCommit) =>
+      withStorage((it) =>
+        writePoint(new ClusterSource(admin, signal), it, { signal, beforeCommit }),
+      ),
+    async expire(signal) {
+      const retention = await safestRetention(admin, settings);
+      const clusterId = core.fleet.clusterId as string;
+      await withStorage((it) => expirePoints(it, { clusterId, ...retention, signal }));
+    },
+    warn: (error) => core.emitWarning(error),
+    info: (message) => core.log("info", message),
+  };
+}
+
+/** Whether the cluster has a key, as last reported, or a consensus group of the application. */
+function hasData(admin: AdminPorts): boolean {
+  const keyspaces = [...admin.directory().keyspaces.values()];
+  if (keyspaces.some(({ shards }) => shards.some(({ statistics }) => statistics?.keys)))
+    return true;
+  const groups = admin.fleet().groups.values();
+  return groups.some(({ system, settings }) => !system && settings.keyspace === undefined);
+}
+
+/** One member's shorter `keep`, or its clock running ahead, must not delete what the others keep. */
+async function safestRetention(
+  admin: AdminPorts,
+  { to, keep }: RestorePointSettings,
+): Promise<{ readonly keepMs: number; readonly now: number }> {
+  const reports = await admin.reports.deployments(admin.fleet().nodes.keys());
+  const peers = [...reports.values()].flatMap((it) => (it?.backup?.to === to ? [it.backup] : []));
+  return {
+    keepMs: Math.max(keep, ...peers.map((it) => it.keep)),
+    now: Math.min(Date.now(), ...peers.map((it) => it.now)),
+  };
+}
