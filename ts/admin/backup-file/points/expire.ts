@@ -15,6 +15,8 @@ import {
 /** The share of the retention period that one unusually long gap between points can use up. */
 const GAP_SHARE_MAX = 1 / 4;
 
+type Timed = Pick<PointSummary, "number" | "time">;
+
 /** Options of `expirePoints`. */
 export interface ExpiryOptions extends StorageOptions {
   readonly clusterId: string;
@@ -84,14 +86,17 @@ export async function expirePoints(
  * The number of the oldest point to keep. A point's age is the sum of the gaps after it, each within
  * bounds, so that neither a clock jump nor a long outage expires the whole history at once.
  */
-function firstKept(points: readonly PointSummary[], { keepMs, now }: ExpiryOptions): number {
+export function firstKept(
+  points: readonly Timed[],
+  { keepMs, now }: Pick<ExpiryOptions, "keepMs" | "now">,
+): number {
   const gaps = points.map(({ time }, at) => Math.max(0, (points[at + 1]?.time ?? now) - time));
   const usual = gaps.toSorted((a, b) => a - b)[(gaps.length - 1) >> 1] ?? 0;
   const gapMax = Math.max(keepMs * GAP_SHARE_MAX, 2 * usual);
   let ageMs = 0;
   for (let at = points.length - 1; at >= 0; at--) {
     ageMs += Math.min(gaps[at] as number, gapMax);
-    if (ageMs > keepMs) return (points[at + 1] ?? (points[at] as PointSummary)).number;
+    if (ageMs > keepMs) return (points[at + 1] ?? (points[at] as Timed)).number;
   }
   return points[0]?.number ?? 0;
 }

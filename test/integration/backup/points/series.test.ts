@@ -1,0 +1,217 @@
+/** Choosing and expiring restore points, beside faults, other writers and other clusters. */
+import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, it } from "vitest";
+import { listPoints, type RestorePoint } from "../../../../ts/admin/backup-file/points/catalog.ts";
+import { expirePoints, firstKept } from "../../../../ts/admin/backup-file/points/expire.ts";
+import { filesOf } from "../../../../ts/admin/backup-file/points/manifest.ts";
+import { manifestName } from "../../../../ts/admin/backup-file/points/names.ts";
+import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
+import { openStore } from "../../../../ts/index.ts";
+import { range } from "../../node/listing/support.ts";
+import { expectCode } from "../../node/support/errors.ts";
+import { openNode } from "../../node/support/nodes.ts";
+import {
+  addCheckedPoint,
+  addPoint,
+  contentOf,
+  dataFilesOf,
+  intercepted,
+  manifestOf,
+  newStorage,
+} from "./support.ts";
+
+/** A node that stores each point's number under "round" before it writes that point. */
+async function startSeries(count: number, storage = newStorage()) {
+  const node = await openNode();
+  const store = await openStore({ kv: node.kv });
+  await store.setMany(range(0, 200).map((key) => [key, "x".repeat(100)]));
+  const points: RestorePoint[] = [];
+  const add = async () => {
+    await store.set("round", points.length + 1);
+    points.push(await addPoint(node, storage));
+    return points.at(-1) as RestorePoint;
+  };
+  /** Makes the next point but one a full copy. */
+  const rewrite = () => store.setMany(range(0, 250).map((key) => [key, "y".repeat(100)]));
+  while (points.length < count) await add();
+  return { node, store, storage, points, add, rewrite };
+}
+
+async function roundAt(location: string, time?: number): Promise<unknown> {
+  return (await contentOf(location, { time })).store?.get('"round"')?.[0];
+}
+
+/** Expects every listed point to be readable, and returns their numbers. */
+async function restorable(storage: BackupStorage): Promise<number[]> {
+  const points = await listPoints(storage);
+  for (const { location, time, number } of points)
+    expect(await roundAt(location, time)).toBe(number);
+  return points.map(({ number }) => number);
+}
+
+/** Expires all points but the newest. */
+function expireAll(storage: BackupStorage, { clusterId }: RestorePoint): Promise<number> {
+  return expirePoints(storage, { clusterId, keepMs: 1, now: Date.now() + 1_000 });
+}
+
+async function neededBy(point: RestorePoint): Promise<string[]> {
+  const files = (await manifestOf(point)).keyspaces.flatMap(filesOf);
+  return files.map(({ file }) => file).sort();
+}
+
+/** Lets `count` writes and removals pass, and then fails like a process that was killed. */
+function killedAfter(storage: BackupStorage, count: number): BackupStorage {
+  let left = count;
+  return intercepted(storage, (operation) => {
+    if (operation !== "read" && left-- <= 0) throw new Error("killed");
+  });
+}
+
+it("lists points from their names, and opens the last one up to a time", async () => {
+  const { storage, points } = await startSeries(4);
+  const reads: string[] = [];
+  const counted = intercepted(storage, (_, name) => reads.push(name));
+  expect(await listPoints(counted)).toEqual(points);
+  expect(reads).toHaveLength(1);
+  const [first, second, , last] = points.map(({ time }) => time) as [number, number, 0, number];
+  expect(await roundAt(storage.location)).toBe(4);
+  expect(await roundAt(storage.location, second)).toBe(2);
+  expect(await roundAt(storage.location, second - 1)).toBe(1);
+  const { message } = await expectCode(() => roundAt(storage.location, first - 1), "NOT_FOUND");
+  const [from, to] = [first, last].map((time) => new Date(time).toISOString());
+  expect(message).toContain(`4 points from ${from} to ${to}`);
+});
+
+it("a writer that is killed at any step leaves only whole points, and expiry removes its files", async () => {
+  const { node, store, storage, points } = await startSeries(1);
+  const outcomes: boolean[] = [];
+  for (let steps = 0; steps <= 3; steps++) {
+    const before = await restorable(storage);
+    await store.set("round", before.length + 1);
+    await addPoint(node, killedAfter(storage, steps)).catch(() => undefined);
+    outcomes.push((await restorable(storage)).length > before.length);
+  }
+  expect(outcomes).toEqual([false, false, true, true]);
+  const { clusterId } = points[0] as RestorePoint;
+  const newest = (await listPoints(storage)).at(-1) as RestorePoint;
+  expect(dataFilesOf(newest)).toHaveLength(4);
+  expect(await expirePoints(storage, { clusterId, keepMs: 1e9, now: Date.now() })).toBe(0);
+  expect(dataFilesOf(newest)).toEqual(await neededBy(newest));
+  expect(await restorable(storage)).toEqual([1, 2, 3]);
+});
+
+it("expiry that is killed at any step leaves only whole points, and can be repeated", async () => {
+  const { storage, add, rewrite } = await startSeries(2);
+  await rewrite();
+  await add();
+  expect(await add()).toMatchObject({ isFull: true });
+  const newest = await add();
+  for (let steps = 0, isDone = false; !isDone; steps++) {
+    const copy = newStorage();
+    cpSync(storage.location, copy.location, { recursive: true });
+    isDone = await expireAll(killedAfter(copy, steps), newest).then(Boolean, () => false);
+    expect(await restorable(copy)).toEqual(steps === 0 ? [1, 2, 3, 4, 5] : [5]);
+    await expireAll(copy, newest);
+    const [left] = (await listPoints(copy)) as [RestorePoint];
+    expect(dataFilesOf(left)).toEqual(await neededBy(newest));
+  }
+});
+
+it("expiry makes room in a storage that accepts no write", async () => {
+  const { storage, points } = await startSeries(3);
+  let isFull = true;
+  const full = intercepted(storage, (operation) => {
+    if (operation === "remove") isFull = false;
+    if (operation === "write" && isFull) throw new Error("no space left");
+  });
+  expect(await expireAll(full, points[0] as RestorePoint)).toBe(2);
+  expect(await restorable(storage)).toEqual([3]);
+});
+
+it.each([false, true])("a paused writer adds no point (expiry meanwhile: %s)", async (expires) => {
+  const { node, store, storage, add, rewrite } = await startSeries(1);
+  await store.set("round", "stale");
+  const beforeCommit = async () => {
+    await rewrite();
+    await add();
+    const newest = await add();
+    if (expires) await expireAll(storage, newest);
+  };
+  const { message } = await expectCode(
+    () => addPoint(node, storage, { beforeCommit }),
+    "BACKUP_FAILED",
+  );
+  expect(message).toContain("another writer");
+  await add();
+  expect(await restorable(storage)).toEqual(expires ? [3, 4] : [1, 2, 3, 4]);
+});
+
+it("expiry leaves the files of a running attempt alone", async () => {
+  const { node, store, storage, points } = await startSeries(2);
+  await store.set("round", 3);
+  const beforeCommit = async () => void (await expireAll(storage, points[0] as RestorePoint));
+  await addPoint(node, storage, { beforeCommit });
+  expect(await restorable(storage)).toEqual([2, 3]);
+});
+
+const DAMAGE: Record<string, (path: string) => void> = {
+  lost: (path) => rmSync(path),
+  truncated: (path) => writeFileSync(path, readFileSync(path).subarray(0, 50)),
+  altered: (path) => writeFileSync(path, readFileSync(path).fill(7, 100, 104)),
+};
+
+it.each(Object.keys(DAMAGE))(
+  "a %s object is named, and later points do without it",
+  async (kind) => {
+    const { node, storage, add } = await startSeries(2);
+    const target = await openNode();
+    for (const object of ["bottom", "top", "manifest"] as const) {
+      await add();
+      const point = await add();
+      const files = await neededBy(point);
+      const name = { bottom: files[0], top: files.at(-1), manifest: manifestName(point.number) }[
+        object
+      ];
+      const path = join(point.location, name as string);
+      DAMAGE[kind]?.(path);
+      const restore = () => target.fleet.admin.restore(storage.location);
+      expect((await expectCode(restore, "BACKUP_DAMAGED")).message).toContain(path);
+      expect(await target.fleet.admin.keyspaces()).toEqual([]);
+      await addCheckedPoint(node, storage);
+    }
+  },
+);
+
+it("keeps the points of two clusters with one name apart", async () => {
+  const first = await startSeries(2);
+  const { storage } = first;
+  const second = await startSeries(0, storage);
+  await second.node.fleet.admin.restore(storage.location, { exact: true });
+  const [own, foreign] = [await second.add(), await first.add()];
+  await expireAll(storage, await second.add());
+  expect(await restorable(storage)).toHaveLength(4);
+  expect(own.clusterName).toBe(foreign.clusterName);
+
+  const { admin } = second.node.fleet;
+  for (const time of [undefined, own.time - 1]) {
+    const restore = () => admin.restore(storage.location, { time, exact: true });
+    const { message } = await expectCode(restore, "INVALID_ARGUMENT");
+    expect(message).toContain(`${own.location} (this cluster: 1 point`);
+    expect(message).toContain(`${foreign.location} (cluster "${foreign.clusterName}": 3 points`);
+  }
+  await admin.restore(foreign.location, { exact: true });
+  expect(await second.store.get("round")).toBe(3);
+  await admin.restore(storage.location, { time: Date.now(), exact: true });
+  expect(await second.store.get("round")).toBe(2);
+});
+
+it.each([
+  ["a steady clock", (minute: number) => minute, 100, 40],
+  ["a jump ahead", (minute: number) => (minute > 90 ? minute + 1e6 : minute), 1e6 + 100, 54],
+  ["a jump back", (minute: number) => (minute > 90 ? minute - 1e3 : minute), 100 - 1e3, 39],
+  ["a wrong clock at expiry", (minute: number) => minute, 1e6, 55],
+])("an hour's retention keeps most of an hour with %s", (_, clock, now, first) => {
+  const points = range(1, 101).map((number) => ({ number, time: clock(number) * 60_000 }));
+  expect(firstKept(points, { keepMs: 3_600_000, now: now * 60_000 })).toBe(first);
+});
