@@ -18,7 +18,8 @@ impl StoredIds {
     /// have any and whose number is at least `from`.
     ///
     /// The page starts with the owned range, and the next `from` or 0 after the last page. For each
-    /// id follow its version, its key, 8 big-endian bytes and its reply.
+    /// id follow its version, its key, 8 big-endian bytes and its reply, which is empty if it was
+    /// forgotten.
     #[must_use]
     pub fn page(&self, hashes: HashRange, after: u64, from: u32) -> Vec<u8> {
         let segments = self.ids.segments.iter();
@@ -39,10 +40,10 @@ impl StoredIds {
         out
     }
 
-    /// Whether a lookup would answer with this very record.
+    /// Whether a lookup would end at this very record.
     fn is_current(&self, record: &IdRecord<'_>) -> bool {
         let latest = self.ids.latest(record.hash, record.id);
         let is_latest = latest.is_some_and(|it| std::ptr::eq(it.reply, record.reply));
-        is_latest && !record.reply.is_empty() && self.range.contains(record.hash)
+        is_latest && self.range.contains(record.hash)
     }
 }

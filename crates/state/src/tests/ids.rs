@@ -116,7 +116,7 @@ impl Owner {
         self.apply(Vec::new(), vec![Section::RestoredIds(restored)]);
     }
 
-    /// The ids with a version above `after`, in ascending order.
+    /// The known ids with a version above `after`, in ascending order.
     fn listed(&self, after: u64) -> Vec<u64> {
         let (stored, mut ids, mut from) = (self.shard.stored_ids().unwrap(), Vec::new(), 0);
         loop {
@@ -125,9 +125,11 @@ impl Owner {
             [_, _, from] = [(); 3].map(|()| reader.varint_u32().unwrap());
             while !reader.is_empty() {
                 let (_, listed_key) = (reader.varint().unwrap(), reader.bytes().unwrap());
-                let id = u64::from_le_bytes(read_id(&mut reader).unwrap().1.try_into().unwrap());
-                assert_eq!(listed_key, key(id));
-                ids.push(id);
+                if let Ok(reply) = read_id(&mut reader).unwrap().1.try_into() {
+                    let id = u64::from_le_bytes(reply);
+                    assert_eq!(listed_key, key(id));
+                    ids.push(id);
+                }
             }
             if from == 0 {
                 ids.sort_unstable();
