@@ -20,6 +20,7 @@ import type {
 import type { ConflictChecks } from "./backup/conflicts.ts";
 import type { CutParticipant } from "./backup/cut-participant.ts";
 import type { BackupScans } from "./backup/scans.ts";
+import type { ShardIdCalls } from "./backup/shard-ids.ts";
 import type { KeyspaceDescription } from "./backup-file/ports.ts";
 import type { ValuePreview } from "./browse-types.ts";
 import type { IndexPorts } from "./indexes/ports.ts";
@@ -59,6 +60,7 @@ export interface AdminPorts {
   readonly backupScans: BackupScans;
   readonly cuts: CutParticipant;
   readonly conflicts: ConflictChecks;
+  readonly shardIds: ShardIdCalls;
   readonly spool: Spool;
   readonly schedules: ScheduleReads;
   readonly indexes: IndexPorts;
@@ -102,10 +104,12 @@ export interface AdminPorts {
   shardCommand(group: number, command: ShardCommand): Promise<ShardReply>;
   /** The hash of an encoded key in a keyspace, `null` when there is no such keyspace. */
   hashOf(keyspace: number, key: Uint8Array): KeyHash | null;
-  /** Whether any node has the keyspace's code. */
+  /** Whether any node has the code of a keyspace, or of a group under its name in a backup. */
   isBound(keyspace: string): boolean;
   /** Registers a keyspace if necessary, and waits until it is serving. @throws `NO_LEADER` */
   register(keyspace: KeyspaceDescription): Promise<void>;
+  /** Adds a consensus group with its saved settings. @throws `ALREADY_ADDED` */
+  addGroup(name: string, saved: KeyspaceDescription): Promise<void>;
   /** Adds the indexes that a keyspace lacks, without waiting for their builds. */
   addIndexes(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void>;
   /** Enforces a restored keyspace's new unique indexes, and waits until they are ready. */

@@ -114,6 +114,6 @@ export const SIBLINGS: Readonly<Record<string, readonly string[]>> = {
   "node/consensus-groups": ["core"],
   "node/keyspaces": ["consensus-groups", "core", "wiring"],
   "node/shared": ["core", "keyspaces"],
-  "node/wiring": ["core", "keyspaces"],
+  "node/wiring": ["consensus-groups", "core", "keyspaces"],
   "parts/store": ["queue"],
 };

@@ -1,7 +1,7 @@
 /** Tasks on a transient consensus group. */
 
+import { groupModule } from "../../../ts/cluster/placement/group.ts";
 import type { DataModule } from "../../../ts/index.ts";
-import { groupModule } from "../../../ts/node/consensus-groups/application-groups.ts";
 import type { Ids } from "../calls.ts";
 import type { Registrations } from "../invariants/registrations.ts";
 import { hasCode, type Task, type TaskProcess, type TaskRunner } from "./runner.ts";

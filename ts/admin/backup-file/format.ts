@@ -16,8 +16,10 @@ import { ARGUMENT_BYTES_MAX, BACKUP_PIECE_BYTES, WRITER_BYTES_MAX } from "../../
 import type { ChunkBatch } from "./ports.ts";
 import type { BackupView } from "./types.ts";
 
-/** The version of the file format. */
+/** The version of the frames, and of manifests that 0.4.0 can restore. */
 export const FORMAT_VERSION = 1;
+/** The version of manifests with groups, indexes or idempotency keys, which 0.4.0 would skip. */
+export const EXTENDED_FORMAT_VERSION = 2;
 /** The version of the key hash. A restore rehashes keys, so it accepts any version. */
 export const HASH_VERSION = 1;
 /** The manifest's file name. */

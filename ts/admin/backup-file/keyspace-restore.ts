@@ -1,5 +1,7 @@
 /** The steps of restoring one keyspace. */
+
 import { RaftKVError } from "../../base/errors.ts";
+import { groupOf, isSavedGroup } from "./group-names.ts";
 import type { KeyspaceSides, OnRead, SelectedChunk } from "./keyspace-sides.ts";
 import type { EntryChunk, PlacedEntries, RestoreTarget, TargetKeyspace } from "./ports.ts";
 import { surplusKeys } from "./prune.ts";
@@ -126,11 +128,17 @@ export class KeyspaceRestore {
 
 function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {
   const state = hasWritten ? "Keys that were already restored stay" : "Nothing was restored";
+  const outcome = hasWritten ? "unknown" : "not applied";
+  if (isSavedGroup(keyspace)) {
+    const group = groupOf(keyspace);
+    const message = `the consensus group ${group} has a different state than in the backup. ${state}; leave the group out, or overwrite it`;
+    return new RaftKVError("RESTORE_CONFLICT", message, { group, outcome });
+  }
   const message =
     `the key ${example} of keyspace ${keyspace} has a different value than in the backup. ` +
     `${state}; restore into an empty keyspace, or overwrite such keys`;
   return new RaftKVError("RESTORE_CONFLICT", message, {
     keyspace,
-    outcome: hasWritten ? "unknown" : "not applied",
+    outcome,
   });
 }

@@ -113,7 +113,8 @@ export class KeyspaceSides {
     return !this.lost.some(({ start, end }) => start <= hash && hash < end);
   }
 
-  private isSelected(key: unknown): boolean {
+  /** Whether a key has the prefix, if there is one. */
+  isSelected(key: unknown): boolean {
     const { prefix } = this.options;
     return prefix === undefined || hasPrefix(key as Key, prefix);
   }

@@ -1,11 +1,13 @@
 /** Opens and verifies an existing backup, wherever it is stored. */
+
 import { RaftKVError } from "../../base/errors.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { toBackupError } from "./common.ts";
 import { backupDamaged, MANIFEST_FILE } from "./format.ts";
 import { type PointSelection, SelectedPoint } from "./points/select.ts";
 import type { EntryChunk } from "./ports.ts";
-import { readChunks, readManifest } from "./reader.ts";
+import { allFilesOf, readChunks, readManifest } from "./reader.ts";
+import { isIdsFile } from "./saved-ids.ts";
 import { openStorage } from "./storage/open.ts";
 import type { BackupStorage } from "./storage/storage.ts";
 import type { BackupKeyspace, BackupOptions, BackupView } from "./types.ts";
@@ -122,11 +124,11 @@ async function readAll(
   let bytes = 0;
   let reportedBytes = 0;
   let keys = 0;
-  for (const keyspace of view.keyspaces) {
+  for (const keyspace of allFilesOf(view)) {
     for await (const chunk of read(keyspace, signal)) {
       signal?.throwIfAborted();
       bytes += chunk.entries.length;
-      keys += chunk.count;
+      if (!isIdsFile(keyspace)) keys += chunk.count;
       if (bytes - reportedBytes < PROGRESS_BYTES) continue;
       reportedBytes = bytes;
       // A restore point's size is an estimate.

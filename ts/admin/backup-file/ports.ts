@@ -2,12 +2,14 @@
  * The cluster interfaces of backup and restore, implemented in process and over HTTP. Field names
  * are wire format.
  */
+
 import { type GroupOverrides, pickOverrides } from "../../base/group-overrides.ts";
 import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import type { ConflictRule } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
-import type { BackupKeyspace } from "./types.ts";
+import type { IdStore } from "./id-store.ts";
+import type { BackupKeyspace, Omission, ShardPosition } from "./types.ts";
 
 /** The settings needed to recreate a keyspace. */
 export type KeyspaceDescription = GroupOverrides &
@@ -55,7 +57,11 @@ export interface SourceKeyspace extends KeyspaceDescription, Registration {
 export interface ClusterDescription {
   readonly clusterName: string;
   readonly clusterId: string | null;
+  /** Its keyspaces, and then its consensus groups; see `group-names.ts`. */
   readonly keyspaces: readonly SourceKeyspace[];
+  readonly omitted?: readonly Omission[];
+  /** Set if the source's `ids` can be used, which takes members that are newer than 0.4.0. */
+  readonly servesIds?: true;
   /** Whether transactions are enabled, so ranges must come from a cut. */
   readonly needsCut: boolean;
 }
@@ -70,6 +76,7 @@ export interface OpenedRange {
   readonly index: number;
   readonly at: string;
   readonly node: string;
+  readonly position?: ShardPosition;
   /** Upper bound on the number of keys, or 0 if unknown. */
   readonly keys: number;
   /**
@@ -141,6 +148,7 @@ export interface CutSource {
 export interface BackupSource {
   /** Absent if the source's ranges are consistent with each other already. */
   readonly cuts?: CutSource;
+  readonly ids?: IdStore;
   describe(): Promise<ClusterDescription>;
   /**
    * Opens a scan from hash `from` to the end of the shard that owns it.

@@ -2,6 +2,7 @@
  * Reads and verifies a backup: the manifest, each frame's checksum, and each file's length and
  * SHA-256.
  */
+
 import { createHash } from "node:crypto";
 import { legacyHookDecode } from "@exodus/bytes/encoding-browser.js";
 import { decodeValue } from "../../base/codec/value.ts";
@@ -10,6 +11,7 @@ import { HASH_END } from "../../base/limits.ts";
 import {
   backupDamaged,
   backupFailed,
+  EXTENDED_FORMAT_VERSION,
   type FileHeader,
   FORMAT_VERSION,
   FRAME,
@@ -21,6 +23,7 @@ import {
   type Trailer,
 } from "./format.ts";
 import type { EntryChunk } from "./ports.ts";
+import { idsFilesOf } from "./saved-ids.ts";
 import { isMissingObject } from "./storage/errors.ts";
 import type { BackupStorage } from "./storage/storage.ts";
 import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
@@ -45,12 +48,15 @@ export async function readManifest(
   const path = storage.locate(MANIFEST_FILE);
   const view = await readDocument<BackupView>(storage, MANIFEST_FILE, signal);
   if (view === undefined) return undefined;
-  if (view.format !== "raft-kv backup" || view.formatVersion !== FORMAT_VERSION) {
-    const message = `${path} has format ${view.formatVersion}, which raft-kv ${view.madeBy} wrote; this version reads format ${FORMAT_VERSION}`;
+  if (
+    view.format !== "raft-kv backup" ||
+    ![FORMAT_VERSION, EXTENDED_FORMAT_VERSION].includes(view.formatVersion)
+  ) {
+    const message = `${path} has format ${view.formatVersion}, which raft-kv ${view.madeBy} wrote; this version reads formats up to ${EXTENDED_FORMAT_VERSION}`;
     throw new RaftKVError("BACKUP_FAILED", message, { action: "fix" });
   }
   if (!isManifest(view)) throw backupDamaged(path, "does not describe a backup");
-  await storage.revokeWorldAccess?.([MANIFEST_FILE, ...view.keyspaces.map(({ file }) => file)]);
+  await storage.revokeWorldAccess?.([MANIFEST_FILE, ...allFilesOf(view).map(({ file }) => file)]);
   return view;
 }
 
@@ -98,7 +104,14 @@ function isManifest({ keyspaces }: BackupView): boolean {
     /^\d+-[\w.-]+\.entries$/.test(file) &&
     Number.isSafeInteger(bytes) &&
     Array.isArray(ranges);
-  return Array.isArray(keyspaces) && keyspaces.every(isKeyspace);
+  return (
+    Array.isArray(keyspaces) && keyspaces.every((it) => [it, ...idsFilesOf(it)].every(isKeyspace))
+  );
+}
+
+/** The files of all keyspaces and of their idempotency keys. */
+export function allFilesOf({ keyspaces }: BackupView): BackupKeyspace[] {
+  return keyspaces.flatMap((keyspace) => [keyspace, ...idsFilesOf(keyspace)]);
 }
 
 /** Yields a keyspace's chunks. Frames are verified as they are read, the whole file at the end. */

@@ -1,7 +1,10 @@
 /** Decides which keyspaces a restore writes to, and refuses what it cannot do safely. */
+
 import { RaftKVError } from "../../base/errors.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
 import { selectKeyspaces } from "./common.ts";
 import { HASH_VERSION } from "./format.ts";
+import { isSavedGroup } from "./group-names.ts";
 import { describeKeyspace, type WantedKeyspace } from "./ports.ts";
 import type { BackupKeyspace, BackupView, RestoreOptions } from "./types.ts";
 
@@ -17,10 +20,12 @@ const NO_COPY: Readonly<Record<string, string>> = {
   presence: "its rooms depend on alarms, which a copy lacks",
 };
 
-/** Selects the saved keyspaces. @throws `NO_SUCH_KEYSPACE`, `INVALID_ARGUMENT` */
+/** Selects the saved keyspaces, except the transactions' IDs, which follow their writes. @throws `NO_SUCH_KEYSPACE`, `INVALID_ARGUMENT` */
 export function selectSaved(view: BackupView, options: RestoreOptions): readonly BackupKeyspace[] {
   const { keyspaces, prefix, as, exact } = options;
-  const wanted = selectKeyspaces(view.keyspaces, keyspaces, "the backup");
+  const wanted = selectKeyspaces(view.keyspaces, keyspaces, "the backup").filter(
+    ({ name }) => name !== TRANSACTION_IDS_KEYSPACE,
+  );
   const names = wanted.map(({ name }) => name).join(", ");
   if (as !== undefined && wanted.length !== 1)
     throw refusal(`a copy is of one keyspace: select one of ${names}`);
@@ -29,6 +34,10 @@ export function selectSaved(view: BackupView, options: RestoreOptions): readonly
   for (const saved of wanted) {
     const { name, builtIn, ranges } = saved;
     if (as === name) throw refusal(`the copy of ${name} needs another name`, name);
+    if (isSavedGroup(name) && (as ?? prefix) !== undefined)
+      throw refusal(
+        `${name} is a consensus group, which can only be restored whole and under its name`,
+      );
     checkPart(name, builtIn?.kind, options);
     // Hashes depend on the keyspace's name.
     const isRehashed = as !== undefined || view.hashVersion !== HASH_VERSION;

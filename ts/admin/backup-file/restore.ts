@@ -1,10 +1,12 @@
 /** Restores a backup. */
+
 import { RaftKVError } from "../../base/errors.ts";
 import { ABANDON_ADVICE, toBackupError } from "./common.ts";
 import { KeyspaceRestore } from "./keyspace-restore.ts";
 import { KeyspaceSides } from "./keyspace-sides.ts";
 import { type OpenedBackup, withBackup } from "./open.ts";
 import type { RestoreTarget, TargetKeyspace, WantedKeyspace } from "./ports.ts";
+import { IdRestore } from "./restore-ids.ts";
 import { checkPart, selectSaved, wantedFor } from "./restore-scope.ts";
 import type { BackupProgress, RestoreOptions, RestoreView } from "./types.ts";
 
@@ -50,20 +52,25 @@ export async function restoreOpened(
       saved.map((it) => wantedFor(it, options)),
       options,
     );
-    const restores = saved.map((keyspace) => {
+    const pairs = saved.map((keyspace) => {
       const into = registered.find(({ name }) => name === (options.as ?? keyspace.name));
       const sides = new KeyspaceSides(backup, keyspace, target.source, options, into?.now);
-      return new KeyspaceRestore(sides, target, into);
+      return { sides, into };
     });
+    const restores = pairs.map(({ sides, into }) => new KeyspaceRestore(sides, target, into));
+    const ids = new IdRestore(backup, target, pairs, options);
     const run = (step: Step, list: readonly KeyspaceRestore[]) => runStep(step, list, options);
     await run(
       "check",
       restores.filter(({ needsCheck }) => needsCheck),
     );
     await run("unique", restores);
+    await ids.plan();
     signal?.throwIfAborted();
-    if (dryRun) await run("delete", restores);
-    else {
+    if (dryRun) {
+      await run("delete", restores);
+      await ids.apply();
+    } else {
       isBegun = true;
       // Only now, so that a restore that conflicts adds no index to an existing keyspace.
       if (wanted.some(({ indexes }) => indexes !== undefined)) await target.begin(wanted);
@@ -71,12 +78,20 @@ export async function restoreOpened(
       for (const restore of restores) await restore.mark("start");
       await run("delete", restores);
       await run("place", restores);
+      await ids.apply();
       for (const restore of restores) await restore.mark("finish");
       await target.release(registered, "restore");
     }
     const keyspaces = restores.map(({ counts }) => counts);
     const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
-    return { directory, time: backup.view.finishedAt, keys, keyspaces };
+    const hasIds = Object.values(ids.counts).some((count) => count > 0);
+    return {
+      directory,
+      time: backup.view.finishedAt,
+      keys,
+      keyspaces,
+      ...(hasIds && { ids: ids.counts }),
+    };
   } catch (thrown) {
     const error = toBackupError(signal, thrown);
     throw isBegun ? stillHeld(error) : error;

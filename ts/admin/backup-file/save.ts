@@ -1,16 +1,20 @@
 /** Creates a backup. */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { parseLocation } from "../../base/backup-location.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { BACKUP_OWNER_POLL_MS, HASH_END } from "../../base/limits.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
 import { BatchSizer } from "./batch-sizer.ts";
 import { selectKeyspaces, toBackupError } from "./common.ts";
 import { withCut } from "./cut.ts";
+import type { IdStore } from "./id-store.ts";
 import { type LostShard, lostShards, saveLost } from "./lost.ts";
 import { type OpenedBackup, withBackup } from "./open.ts";
 import type {
   BackupSource,
+  ClusterDescription,
   EntryChunk,
   OpenedRange,
   Registration,
@@ -44,20 +48,36 @@ async function save(
 ): Promise<BackupView> {
   const { signal } = options;
   const cluster = await source.describe();
-  const keyspaces = selectKeyspaces(cluster.keyspaces, options.keyspaces, "the cluster");
+  const keyspaces = selectToSave(cluster, options.keyspaces);
   const lost = await lostShards(keyspaces, earlier, options);
+  const ids = cluster.servesIds && source.ids;
   const writer = await BackupWriter.create(location, signal);
   try {
     await withCut(source, { cluster, keyspaces, lost, signal }, async (pinned) => {
       await writer.reset();
-      await saveKeyspaces(pinned, writer, keyspaces, lost, options);
+      await saveKeyspaces(pinned, writer, keyspaces, lost, { ...options, ids });
     });
-    return await writer.finish(cluster);
+    return await writer.finish(options.keyspaces ? { ...cluster, omitted: [] } : cluster);
   } catch (error) {
     throw toBackupError(signal, error);
   } finally {
     await writer.close();
   }
+}
+
+/** A restore takes a transaction whose ID the backup lacks for a later one, so they always come along. */
+function selectToSave(
+  { keyspaces, omitted }: ClusterDescription,
+  names: readonly string[] | undefined,
+): readonly SourceKeyspace[] {
+  const missing = omitted?.find(({ name }) => names?.includes(name));
+  if (missing !== undefined) {
+    const message = `${missing.name} cannot be backed up: ${missing.reason}`;
+    throw new RaftKVError("BACKUP_FAILED", message, { action: "fix", outcome: "not applied" });
+  }
+  const hasIds = keyspaces.some(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
+  const wanted = names?.length && hasIds ? [...names, TRANSACTION_IDS_KEYSPACE] : names;
+  return selectKeyspaces(keyspaces, wanted, "the cluster");
 }
 
 /**
@@ -69,7 +89,7 @@ async function saveKeyspaces(
   writer: BackupWriter,
   wanted: readonly SourceKeyspace[],
   lost: readonly LostShard[],
-  { onProgress, signal }: BackupOptions,
+  { onProgress, signal, ids }: BackupOptions & { readonly ids: IdStore | undefined },
 ): Promise<void> {
   let keys = 0;
   for (const [at, keyspace] of wanted.entries()) {
@@ -90,7 +110,7 @@ async function saveKeyspaces(
       reportProgress(from);
     }
     keys += file.count;
-    await writer.end();
+    await writer.end(keyspace, ids);
   }
 }
 

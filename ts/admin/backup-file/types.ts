@@ -4,6 +4,36 @@ import type { KeyPrefix } from "../../base/codec/key-prefix.ts";
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 
+/** A moment in the life of a hash range. It tells a restore which idempotency keys came later. */
+export interface ShardPosition {
+  /** Identifies the cluster and the keyspace's registration. Only within it are versions ordered. */
+  readonly history: string;
+  /** The shard's change counter, which splits and merges never lower. */
+  readonly version: number;
+}
+
+/** A file of idempotency keys. */
+export interface IdsFile extends Pick<BackupKeyspace, "file" | "bytes" | "sha256"> {
+  readonly count: number;
+}
+
+/** Data of the cluster that a backup could not include. */
+export interface Omission {
+  /** The name that it would have among the backup's `keyspaces`. */
+  readonly name: string;
+  readonly reason: string;
+}
+
+/** What a restore did to the idempotency keys of commands and transactions. */
+export interface RestoredIds {
+  /** IDs from the backup. Their retries get the first result. */
+  readonly saved: number;
+  /** IDs whose writes the restore undid. They can be applied again. */
+  readonly forgotten: number;
+  /** Transactions of which it undid only some writes. Their IDs stay known. */
+  readonly partlyUndone: number;
+}
+
 /** A hash range, captured at one index of its shard's log. */
 export interface BackupRange {
   /** The shard that owned the range. */
@@ -14,6 +44,8 @@ export interface BackupRange {
   readonly end: number;
   /** The last log index included. */
   readonly index: number;
+  /** Ranges that are lost, or from before 0.5.0, lack it. */
+  readonly position?: ShardPosition;
   /** The capture time by the shard leader's clock, in ISO 8601. */
   readonly at: string;
   /** The leader's name. */
@@ -26,7 +58,10 @@ export interface BackupRange {
   readonly lost?: true;
 }
 
-/** A saved keyspace with its option overrides, which backups from before 0.3.0 may lack. */
+/**
+ * A saved keyspace with its option overrides, which backups from before 0.3.0 may lack. A consensus
+ * group is saved as `group:NAME`, with its state as the only key.
+ */
 export interface BackupKeyspace extends GroupOverrides {
   readonly name: string;
   /** Its `SplitMergePolicy`. */
@@ -47,6 +82,8 @@ export interface BackupKeyspace extends GroupOverrides {
   readonly bytes: number;
   /** SHA-256 of the file, in hexadecimal digits. */
   readonly sha256: string;
+  /** The files with the idempotency keys of its commands, if it has any. */
+  readonly ids?: readonly IdsFile[];
   /** In hash order. The ranges cover the hash space without overlap. */
   readonly ranges: readonly BackupRange[];
 }
@@ -69,7 +106,10 @@ export interface BackupView {
   readonly keys: number;
   /** The total size of the entry files. */
   readonly bytes: number;
+  /** Its keyspaces and consensus groups. */
   readonly keyspaces: readonly BackupKeyspace[];
+  /** The consensus groups that it lacks although they were not left out by name, if any. */
+  readonly omitted?: readonly Omission[];
 }
 
 /** The progress of a backup, verification or restore. */
@@ -115,11 +155,13 @@ export interface RestoreView {
   readonly time: string;
   readonly keys: number;
   readonly keyspaces: readonly RestoredKeyspace[];
+  /** Absent if no idempotency key was concerned. */
+  readonly ids?: RestoredIds;
 }
 
 /** Options of `admin.backup`. */
 export interface BackupOptions {
-  /** Names of the keyspaces; all of them by default. */
+  /** Names of keyspaces, and `group:NAME` for consensus groups; all of them by default. */
   readonly keyspaces?: readonly string[] | undefined;
   /** Shards to skip because no replica is left. */
   readonly lost?: readonly string[] | undefined;
@@ -132,7 +174,7 @@ export interface BackupOptions {
 
 /** Options of `admin.restore`. */
 export interface RestoreOptions {
-  /** Names of keyspaces of the backup; all of them by default. */
+  /** Names of saved keyspaces, and `group:NAME` for consensus groups; all of them by default. */
   readonly keyspaces?: readonly string[] | undefined;
   /** Overwrite existing keys whose value differs. Default false. */
   readonly overwrite?: boolean | undefined;

@@ -1,4 +1,5 @@
 /** Writes backup files. */
+
 import { createHash, type Hash } from "node:crypto";
 import { parseLocation } from "../../base/backup-location.ts";
 import { encodeValue } from "../../base/codec/value.ts";
@@ -6,14 +7,25 @@ import { BACKUP_BATCH_BYTES } from "../../base/limits.ts";
 import { VERSION } from "../../base/version.ts";
 import type { Destination, FileSink } from "./destination.ts";
 import { DirectoryDestination } from "./directory-destination.ts";
-import { encodeFrame, FORMAT_VERSION, FRAME, HASH_VERSION, serializeManifest } from "./format.ts";
+import {
+  EXTENDED_FORMAT_VERSION,
+  encodeFrame,
+  FORMAT_VERSION,
+  FRAME,
+  HASH_VERSION,
+  serializeManifest,
+} from "./format.ts";
+import { isSavedGroup } from "./group-names.ts";
+import type { IdStore } from "./id-store.ts";
 import { ObjectDestination } from "./object-destination.ts";
+import type { Registration } from "./ports.ts";
 import {
   type ClusterDescription,
   describeKeyspace,
   type EntryChunk,
   type KeyspaceDescription,
 } from "./ports.ts";
+import { ALL_IDS, saveIds, type WriteIds } from "./saved-ids.ts";
 import { openStorage } from "./storage/open.ts";
 import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
 
@@ -23,6 +35,7 @@ export class BackupWriter {
   private readonly startedAt = new Date().toISOString();
   private readonly keyspaces: BackupKeyspace[] = [];
   private current: KeyspaceWriter | undefined;
+  private files = 0;
 
   private constructor(destination: Destination) {
     this.destination = destination;
@@ -39,16 +52,23 @@ export class BackupWriter {
 
   /** Begins the file of a keyspace. */
   async begin(keyspace: KeyspaceDescription): Promise<KeyspaceWriter> {
-    const stem = `${this.keyspaces.length + 1}-${keyspace.name}`;
+    // A group's name can be any text.
+    const stem = `${++this.files}-${keyspace.name.replace(/[^\w.-]+/g, "-")}`;
     const { file, sink } = await this.destination.create(stem);
     this.current = new KeyspaceWriter(sink, file, keyspace);
     return this.current;
   }
 
-  /** Finishes the current keyspace file. */
-  async end(): Promise<void> {
-    const { current } = this;
-    if (current !== undefined) this.keyspaces.push(await current.finish());
+  /** Finishes the current keyspace file, and saves the idempotency keys of its ranges. */
+  async end(keyspace: Registration, store: IdStore | undefined): Promise<void> {
+    const saved = await (this.current as KeyspaceWriter).finish();
+    const write: WriteIds = async (name, chunks) => {
+      const writer = await this.begin({ ...saved, name });
+      await writer.range(ALL_IDS, chunks);
+      return writer.finish();
+    };
+    const ids = store === undefined ? [] : await saveIds(store, keyspace, saved.ranges, write);
+    this.keyspaces.push(ids.length === 0 ? saved : { ...saved, ids });
     this.current = undefined;
   }
 
@@ -56,26 +76,31 @@ export class BackupWriter {
   async reset(): Promise<void> {
     await this.current?.close();
     this.current = undefined;
-    this.keyspaces.length = 0;
+    this.keyspaces.length = this.files = 0;
     await this.destination.clear();
   }
 
   /** Writes the manifest, which makes the backup visible. */
-  async finish({ clusterName, clusterId }: ClusterDescription): Promise<BackupView> {
+  async finish({ clusterName, clusterId, omitted = [] }: ClusterDescription): Promise<BackupView> {
     const { keyspaces, startedAt } = this;
-    const sum = (of: "keys" | "bytes") => keyspaces.reduce((total, each) => total + each[of], 0);
+    const isExtended = keyspaces.some(
+      ({ name, indexes, ids }) => isSavedGroup(name) || indexes || ids,
+    );
     const view: BackupView = {
       format: "raft-kv backup",
-      formatVersion: FORMAT_VERSION,
+      formatVersion: isExtended ? EXTENDED_FORMAT_VERSION : FORMAT_VERSION,
       hashVersion: HASH_VERSION,
       madeBy: VERSION,
       clusterName,
       clusterId,
       startedAt,
       finishedAt: new Date().toISOString(),
-      keys: sum("keys"),
-      bytes: sum("bytes"),
+      keys: keyspaces.reduce((sum, { keys }) => sum + keys, 0),
+      bytes: keyspaces
+        .flatMap((it) => [it, ...(it.ids ?? [])])
+        .reduce((sum, { bytes }) => sum + bytes, 0),
       keyspaces,
+      ...(omitted.length > 0 && { omitted }),
     };
     await this.destination.publish(Buffer.from(serializeManifest(view)));
     return view;
@@ -90,8 +115,17 @@ export class BackupWriter {
 
 /** Copies only the fields that are stored. */
 export function describeRange(range: Omit<BackupRange, "keys">): Omit<BackupRange, "keys"> {
-  const { shard, start, end, index, at, node, lost } = range;
-  return { shard, start, end, index, at, node, ...(lost && { lost }) };
+  const { shard, start, end, index, at, node, lost, position } = range;
+  return {
+    shard,
+    start,
+    end,
+    index,
+    at,
+    node,
+    ...(lost && { lost }),
+    ...(position && { position }),
+  };
 }
 
 /** The file's state before a range, for rollback. */

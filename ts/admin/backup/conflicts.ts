@@ -6,7 +6,7 @@ import { BACKUP_CALL_MS, PLACED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { type Spool, timeoutForPayload } from "../../calls/rpc/spool.ts";
 import type { Host } from "../../replica/host/host.ts";
-import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import type { ConflictRule, PlacedReply } from "../../shard/protocol/requests.ts";
 import { MALFORMED_ENTRY, NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 
@@ -68,8 +68,8 @@ export class ConflictChecks {
     if (replica?.leading !== true) return NOTHING_PLACED;
     if ((await within(replica.readable(), BACKUP_CALL_MS, undefined)) === ENDED)
       return NOTHING_PLACED;
-    const { machine } = replica;
-    if (host.replica(group) !== replica || !replica.whole || !(machine instanceof NativeShard))
+    const machine = nativeShardOf(replica.machine);
+    if (host.replica(group) !== replica || !replica.whole || machine === undefined)
       return NOTHING_PLACED;
     const reply = machine.previewPlace(entries, rule);
     if (reply === undefined) throw new RaftKVError("BACKUP_DAMAGED", MALFORMED_ENTRY);

@@ -1,4 +1,5 @@
 /** A shard leader's part in the cut of a backup or a snapshot. */
+
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { CUT_DRAIN_MS, CUT_PAUSE_MS } from "../../base/limits.ts";
@@ -9,6 +10,7 @@ import { Refusal } from "../../replica/machine/machine.ts";
 import { readStoredTransactions } from "../../shard/format/transactions.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { snapshotTime } from "../../shard/leader/read/reads.ts";
+import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import type { Pause } from "../../shard/leader/transactions/pauses.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
@@ -184,8 +186,8 @@ export class CutParticipant {
   private hold(group: number, purpose: Purpose): Pause {
     if (purpose === "snapshot of one shard") return NO_PAUSE;
     const { host, engine } = this.context;
-    const machine = host.replica(group)?.machine;
-    if (machine instanceof NativeShard) {
+    const machine = nativeShardOf(host.replica(group)?.machine);
+    if (machine !== undefined) {
       const { transactions } = machine;
       return purpose === "removal"
         ? transactions.pauseForRemoval(CUT_PAUSE_MS)

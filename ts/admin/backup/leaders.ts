@@ -3,7 +3,9 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
 import { keyspaceOfShardName } from "../../cluster/directory/state.ts";
+import { isApplicationGroup } from "../../cluster/placement/group.ts";
 import { groupById, holdersOf } from "../../cluster/placement/state.ts";
+import { groupOf, isSavedGroup } from "../backup-file/group-names.ts";
 import type { OpenedRange } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { OpenedScan } from "./scans.ts";
@@ -36,7 +38,27 @@ export function toOpenedRange(
   scan: OpenedScan,
 ): OpenedRange {
   const at = new Date(scan.at).toISOString();
-  return { ...scan, reading: `${node}:${scan.reading}`, at, node: ports.nameOf(node), shard };
+  const { changes: version, ...range } = scan;
+  const group = ports.fleet().groups.get(shard);
+  const isGroup = group !== undefined && isApplicationGroup(group);
+  const number = isGroup
+    ? group.id
+    : ports.directory().keyspaces.get(`${keyspaceOfShardName(shard)}`)?.number;
+  const position = version !== undefined &&
+    number !== undefined && { position: { history: historyOf(ports, { number }), version } };
+  return {
+    ...range,
+    reading: `${node}:${scan.reading}`,
+    at,
+    node: ports.nameOf(node),
+    shard,
+    ...position,
+  };
+}
+
+/** Identifies the registration of a keyspace or group, within which versions can be compared. */
+export function historyOf(ports: AdminPorts, { number }: { readonly number: number }): string {
+  return `${ports.fleet().clusterId}/${number}`;
 }
 
 /** Splits the ID of an `OpenedRange`. @throws `INVALID_ARGUMENT` */
@@ -50,6 +72,11 @@ export function parseScanId(reading: string): [node: number, number: number] {
 
 /** The error for a keyspace that cannot be read without its module. */
 export function noCode(name: string): RaftKVError {
+  if (isSavedGroup(name)) {
+    const group = groupOf(name);
+    const message = `no node has the module of the consensus group ${group}: bind it, remove the group, or back up the keyspaces by name`;
+    return new RaftKVError("NO_LEADER", message, { group, outcome: "not applied" });
+  }
   const message = `no node has opened the keyspace ${name}: open it, deregister it, or back up the other keyspaces by name`;
   return new RaftKVError("NO_LEADER", message, { keyspace: name, outcome: "not applied" });
 }

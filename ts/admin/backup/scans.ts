@@ -24,7 +24,7 @@ import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
 import type { Replica, SelfIdentity } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { hasLargeChunk } from "../backup-file/format.ts";
@@ -235,8 +235,9 @@ export class BackupScans {
   }
 
   private rangeOf(replica: Replica, from: number, query: ChangeQuery | undefined): Range {
-    const { name, machine, applied } = replica;
-    if (!replica.whole || !(machine instanceof NativeShard)) throw notLeader();
+    const { name, applied } = replica;
+    const machine = nativeShardOf(replica.machine);
+    if (!replica.whole || machine === undefined) throw notLeader();
     const { quarantines } = replica;
     // The frozen state outlives a replica that is moved or merged away.
     const isSound = () => replica.quarantines === quarantines;

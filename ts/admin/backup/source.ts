@@ -5,7 +5,7 @@ import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { declarationsOf } from "../../base/indexes/definition.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
-import { shardName } from "../../cluster/directory/state.ts";
+import { DIRECTORY_NAME, shardName } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import {
@@ -15,16 +15,20 @@ import {
   describeKeyspace,
   type OpenedRange,
   type Registration,
+  type SourceKeyspace,
 } from "../backup-file/ports.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import { keyspaceViews } from "../overview.ts";
 import type { AdminPorts } from "../ports.ts";
 import { CutCoordinator } from "./cut-coordinator.ts";
+import { describeGroups, olderNodes, syncFleet } from "./groups.ts";
+import { ClusterIdStore } from "./id-store.ts";
 import { leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
 
 /** Finds the leader of each hash range and scans it, retrying while shards or leaders change. */
 export class ClusterSource implements BackupSource {
   readonly cuts: CutCoordinator;
+  readonly ids: ClusterIdStore;
   private readonly ports: AdminPorts;
   private readonly signal: AbortSignal | undefined;
 
@@ -33,14 +37,34 @@ export class ClusterSource implements BackupSource {
     this.ports = ports;
     this.signal = signal;
     this.cuts = new CutCoordinator(ports, signal);
+    this.ids = new ClusterIdStore(ports, signal);
   }
 
   async describe(): Promise<ClusterDescription> {
     const { ports } = this;
+    await syncFleet(ports);
+    // A cluster that only has consensus groups needs no `RaftKV.init`.
+    const own =
+      ports.fleet().groups.get(DIRECTORY_NAME) === undefined ? [] : await this.describeKeyspaces();
+    const { groups, omitted } = describeGroups(ports);
+    const { clusterId } = ports.fleet();
+    const needsCut = await ports.mayHaveTransactions();
+    return {
+      clusterName: ports.clusterName,
+      clusterId,
+      keyspaces: [...own, ...groups],
+      needsCut,
+      ...(omitted.length > 0 && { omitted }),
+      ...(olderNodes(ports).length === 0 && { servesIds: true }),
+    };
+  }
+
+  private async describeKeyspaces(): Promise<SourceKeyspace[]> {
+    const { ports } = this;
     // Keyspaces come from the local directory replica. A no-op command brings it up to date.
     ports.checkInitialized();
     await ports.directoryCommand(emptyReport(Date.now()));
-    const keyspaces = keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
+    return keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
       const { number, settings, shards: entries } = findKeyspace(ports, name);
       const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
       const stored = settings.indexes?.indexes ?? [];
@@ -51,9 +75,6 @@ export class ClusterSource implements BackupSource {
         shards,
       };
     });
-    const { clusterId } = ports.fleet();
-    const needsCut = await ports.mayHaveTransactions();
-    return { clusterName: ports.clusterName, clusterId, keyspaces, needsCut };
   }
 
   async open(keyspace: Registration, from: number, allowsPartial = false): Promise<OpenedRange> {

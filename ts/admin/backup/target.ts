@@ -26,6 +26,7 @@ import {
   shardRead,
 } from "../../shard/protocol/requests.ts";
 import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
+import { isSavedGroup } from "../backup-file/group-names.ts";
 import type {
   PlacedEntries,
   Registration,
@@ -37,6 +38,7 @@ import type {
 import { needsUpgrade } from "../backup-file/restore-scope.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
+import { addGroups, inspectGroups } from "./groups.ts";
 import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
@@ -46,6 +48,9 @@ const KEY_COUNT_TIMEOUT_MS = 1_000;
 const EXACT_RESTORE_LEVEL = 4;
 
 const HOSTED_STORE = { builtIn: { kind: "store", version: 1 }, isHosted: true } as const;
+
+/** The hash under which a consensus group's leader caches its only key. */
+const GROUP_KEY_HASH = { hash: 0, fingerprint: 0 } as const;
 
 /** A backup entry with its hash in this cluster. */
 interface HashedEntry {
@@ -81,12 +86,14 @@ export class ClusterTarget implements RestoreTarget {
     const existing = keyspaces.filter(
       ({ name }) => ports.directory().keyspaces.get(name)?.shards.length,
     );
-    return Promise.all(existing.map(({ name }) => this.describe(name)));
+    const described = await Promise.all(existing.map(({ name }) => this.describe(name)));
+    return [...described, ...(await inspectGroups(ports, wanted.filter(isGroup)))];
   }
 
   async begin(wanted: readonly WantedKeyspace[]): Promise<TargetKeyspace[]> {
     const { ports } = this;
     const keyspaces = await this.withModules(wanted);
+    const groups = await addGroups(ports, wanted.filter(isGroup));
     for (const keyspace of keyspaces) {
       const known = ports.directory().keyspaces.get(keyspace.name);
       if (known === undefined || known.shards.length === 0) await ports.register(keyspace);
@@ -95,12 +102,14 @@ export class ClusterTarget implements RestoreTarget {
       const missing = checkIndexes(keyspace.indexes).filter(({ name }) => !own.includes(name));
       if (missing.length > 0) await ports.addIndexes(keyspace.name, missing);
     }
-    return Promise.all(keyspaces.map(({ name }) => this.describe(name)));
+    return [...(await Promise.all(keyspaces.map(({ name }) => this.describe(name)))), ...groups];
   }
 
-  /** Chooses and checks the module of each keyspace. */
-  private async withModules(wanted: readonly WantedKeyspace[]): Promise<WantedKeyspace[]> {
+  /** Chooses and checks the module of each keyspace, and leaves out the groups. */
+  private async withModules(all: readonly WantedKeyspace[]): Promise<WantedKeyspace[]> {
     const { ports } = this;
+    const wanted = all.filter((it) => !isGroup(it));
+    if (wanted.length === 0) return [];
     // A no-op command brings the local directory replica up to date.
     await ports.directoryCommand(emptyReport(Date.now()));
     return wanted.map((keyspace) => {
@@ -185,7 +194,10 @@ export class ClusterTarget implements RestoreTarget {
   }
 
   async hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
-    const entries = keyspaces.map((keyspace) => findRegistered(this.ports, keyspace, "restore"));
+    // A group is written in one step, so nothing has to wait for its data.
+    const entries = keyspaces
+      .filter((it) => !isGroup(it))
+      .map((keyspace) => findRegistered(this.ports, keyspace, "restore"));
     // The end of an import must not release an unfinished restore.
     const free = entries.filter(
       ({ settings }) => by === "restore" || settings.hold?.by !== "restore",
@@ -195,6 +207,7 @@ export class ClusterTarget implements RestoreTarget {
 
   async release(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
     const held = keyspaces.filter(({ name, number }) => {
+      if (isSavedGroup(name)) return false;
       const entry = this.ports.directory().keyspaces.get(name);
       return entry?.settings.hold?.by === by && entry.number === (number ?? entry.number);
     });
@@ -217,6 +230,7 @@ export class ClusterTarget implements RestoreTarget {
     hold: RestoreHold | null,
   ): Promise<void> {
     const { ports } = this;
+    if (!ports.hasDirectory && keyspaces.length === 0) return;
     const set = ({ name }: Registration) =>
       ports.directoryCommand({ type: "setKeyspaceOptions", name, options: { hold } });
     await Promise.all(keyspaces.map(set));
@@ -308,7 +322,7 @@ export class ClusterTarget implements RestoreTarget {
     entries: Uint8Array,
     skipped: string | undefined,
   ): HashedEntry[] {
-    const { number } = findRegistered(this.ports, keyspace, "restore");
+    const { name, number } = findRegistered(this.ports, keyspace, "restore");
     const found: HashedEntry[] = [];
     const reader = new Reader(entries);
     const key = new Writer();
@@ -318,7 +332,9 @@ export class ClusterTarget implements RestoreTarget {
       if (skipped !== undefined && image.key === skipped) continue;
       key.reset();
       writeKey(key, image.key);
-      const hashes = this.ports.hashOf(number, key.bytes.subarray(0, key.length));
+      const hashes = isSavedGroup(name)
+        ? GROUP_KEY_HASH
+        : this.ports.hashOf(number, key.bytes.subarray(0, key.length));
       if (hashes === null) throw noOwner(keyspace.name);
       const { hash } = hashes;
       const fingerprint = hashes.fingerprint | 0;
@@ -332,6 +348,10 @@ export class ClusterTarget implements RestoreTarget {
     }
     return found;
   }
+}
+
+function isGroup({ name }: Registration): boolean {
+  return isSavedGroup(name);
 }
 
 function decodeEntry(reader: Reader): EntryImage {

@@ -8,6 +8,8 @@ import { HASH_END } from "../../base/limits.ts";
 import { isRecord } from "../../base/validation.ts";
 import type { Spool } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";
+import { isSavedGroup } from "../backup-file/group-names.ts";
+import type { IdQuery } from "../backup-file/id-store.ts";
 import type {
   BackupSource,
   CutHandle,
@@ -17,6 +19,7 @@ import type {
   RestoreStep,
   RestoreTarget,
 } from "../backup-file/ports.ts";
+import { decodeIds } from "../backup-file/saved-ids.ts";
 import { invalidInput } from "../input.ts";
 import type { Json } from "../types.ts";
 import type { AdminResponse, Route } from "./route.ts";
@@ -35,7 +38,21 @@ export function backupRoutes(
   const entries = (body: Body) =>
     body.upload === undefined ? bytes(body, "entries") : spool().take(text(body, "upload"));
   return [
-    post("/v1/backup/describe", async () => ({ ...(await source().describe()) })),
+    post("/v1/backup/describe", async (body) => {
+      const cluster = await source().describe();
+      // The CLI of 0.4.0 would save groups under file names that it then refuses.
+      const keyspaces = cluster.keyspaces.filter(
+        ({ name }) => body.withGroups === true || !isSavedGroup(name),
+      );
+      return { ...cluster, keyspaces };
+    }),
+    route("/v1/backup/ids", async ({ body }) => ({
+      value: await source().ids.list(registration(body), idQuery(body)),
+    })),
+    postEntries("/v1/restore/ids", async (body) => {
+      await source().ids.write(registration(body), decodeIds(bytes(body, "ids")));
+      return {};
+    }),
     post("/v1/backup/open", async (body) => ({
       ...(await source().open(
         registration(body),
@@ -165,6 +182,11 @@ function hash(body: Body, name: string): number {
   const value = number(body, name);
   if (Number.isInteger(value) && value >= 0 && value <= HASH_END) return value;
   throw invalidInput(`${name} must be an integer from 0 to ${HASH_END}`);
+}
+
+function idQuery({ query }: Body): IdQuery {
+  if (!isRecord(query)) throw invalidInput("query must be an object");
+  return { ...query, start: hash(query as Body, "start"), end: hash(query as Body, "end") };
 }
 
 function cutHandle(body: Body): CutHandle {

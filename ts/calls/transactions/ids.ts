@@ -1,18 +1,15 @@
 /** Idempotency keys of transactions: each is one more key in its transaction, holding the result. */
-import type { ValuePerKey } from "../../shard/module/module.ts";
 
-/** The keyspace is created by the first transaction with an `id`. */
-export const TRANSACTION_IDS_KEYSPACE = "raft-kv.transaction-ids";
+import type { ValuePerKey } from "../../shard/module/module.ts";
+import {
+  TRANSACTION_IDS_KEYSPACE,
+  type TransactionRecord,
+} from "../../shard/protocol/transaction-record.ts";
+
+export { TRANSACTION_IDS_KEYSPACE, type TransactionRecord };
 
 /** How long an id is remembered. */
 export const TRANSACTION_ID_TTL_MS: number = 24 * 60 * 60_000;
-
-/** A committed transaction. */
-export interface TransactionRecord {
-  /** Identifies an atomic operation's calls. Empty for an interactive transaction. */
-  readonly checksum: string;
-  readonly result: unknown;
-}
 
 /** Stores a record unless the id is taken, which fails the whole transaction. */
 export const transactionIdsModule: ValuePerKey<

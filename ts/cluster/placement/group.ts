@@ -78,3 +78,13 @@ export function isPartOf(group: FleetGroup, node: number): boolean {
 export function isLearner({ learners, confirmed, version }: FleetGroup, node: number): boolean {
   return learners.includes(node) && confirmed === version;
 }
+
+/** The module name under which the fleet knows an application's group. */
+export function groupModule(name: string): string {
+  return `group:${name}`;
+}
+
+/** Whether an application added the group. Only raft-kv may send commands to the others. */
+export function isApplicationGroup({ name, module }: FleetGroup): boolean {
+  return module === groupModule(name);
+}

@@ -1,6 +1,5 @@
 /** The `RaftFleet` API. */
 
-import { randomUUID } from "node:crypto";
 import type { AdminFunctions } from "../../admin/admin.ts";
 import { dashboardUrl } from "../../admin/dashboard/url.ts";
 import type { GroupWithoutLeader } from "../../admin/group-survey.ts";
@@ -8,23 +7,15 @@ import type { RecoverOptions } from "../../admin/types.ts";
 import { checkElectionTimeout } from "../../admin/versions.ts";
 import { copyArgument, encodeQuery } from "../../base/codec/argument.ts";
 import { copyOptions } from "../../base/copy-options.ts";
-import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { checkOverrides, OVERRIDE_NAMES, pickOverrides } from "../../base/group-overrides.ts";
 import { checkArguments, checkNames, isRecord, validateInput } from "../../base/validation.ts";
-import {
-  afterEffect,
-  type CallSettings,
-  callError,
-  inTurn,
-  OWN_CALL,
-  queryError,
-} from "../../calls/call.ts";
+import { type CallSettings, callError, inTurn, OWN_CALL, queryError } from "../../calls/call.ts";
 import { keyspaceOfShardName, wasShardName } from "../../cluster/directory/state.ts";
 import { mayBeServed } from "../../cluster/groups/availability.ts";
 import { HookedMachine, isApplicationMachine } from "../../cluster/groups/hooked-machine.ts";
-import { isNativeGroup } from "../../cluster/placement/group.ts";
+import { groupModule, isApplicationGroup, isNativeGroup } from "../../cluster/placement/group.ts";
 import type { RecoveryResult } from "../../cluster/recovery/result.ts";
 import { reportHookFailure } from "../../config/logging/hook-failures.ts";
 import {
@@ -55,18 +46,14 @@ import { resultValue } from "../../replica/host/replica.ts";
 import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import {
-  addToFleet,
+  addApplicationGroup,
   commandGroup,
   findGroup,
-  groupModule,
-  isApplicationGroup,
   notFound,
   readGroup,
-  waitForInitialNodes,
 } from "../consensus-groups/application-groups.ts";
 import { NativeGroup } from "../consensus-groups/native-group.ts";
 import type { Core } from "../core/core.ts";
-import { WHOLE_RANGE } from "../keyspaces/local-shards.ts";
 import {
   allGroupsLookup,
   BRIEF_LOOKUP,
@@ -286,19 +273,7 @@ export class RaftFleetFunctions {
     checkNoShardName(core, name);
     this.bind(name, module, hook);
     await core.announce([groupModule(name)]);
-    const passes = isInMemory(own) ? { passes: true } : {};
-    await waitForInitialNodes(core, name);
-    await addToFleet(core, {
-      type: "addGroup",
-      name,
-      replicas,
-      ...own,
-      module: groupModule(name),
-      settings: { kept: { keyspace: name, ...WHOLE_RANGE, ...passes } },
-      token: randomUUID(),
-    });
-    const added = core.group(name);
-    if (added !== undefined) await core.groups.ready(added).catch(afterEffect);
+    await addApplicationGroup(core, name, replicas, own);
   }
 
   /**

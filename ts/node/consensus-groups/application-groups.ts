@@ -1,27 +1,21 @@
 /** Lookup, creation and calls of the consensus groups that applications add. */
 
+import { randomUUID } from "node:crypto";
+import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { asError, type CallSettings, withOutcome } from "../../calls/call.ts";
+import type { GroupOverrides } from "../../base/group-overrides.ts";
+import { HASH_END } from "../../base/limits.ts";
+import { afterEffect, asError, type CallSettings, withOutcome } from "../../calls/call.ts";
 import {
   rejoinTimeoutError,
   retryUntilRejoined,
 } from "../../cluster/membership/announce-modules.ts";
 import type { AddGroup } from "../../cluster/placement/commands.ts";
-import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { type FleetGroup, groupModule, isApplicationGroup } from "../../cluster/placement/group.ts";
 import { isDrainedWithoutSuccessor, isRemoved } from "../../cluster/placement/state.ts";
 import { checkGroupName } from "../../config/options/checks.ts";
 import type { Result } from "../../replica/machine/machine.ts";
 import type { Core } from "../core/core.ts";
-
-/** The module name under which the fleet knows an application's group. */
-export function groupModule(name: string): string {
-  return `group:${name}`;
-}
-
-/** Whether an application added the group. Only raft-kv may send commands to the others. */
-export function isApplicationGroup({ name, module }: FleetGroup): boolean {
-  return module === groupModule(name);
-}
 
 /** The error for an unknown group name. */
 export function notFound(name: string): RaftKVError {
@@ -45,7 +39,7 @@ export function findGroup(core: Core, name: string): FleetGroup {
  *
  * @throws `MODULE_NOT_BOUND`
  */
-export async function waitForInitialNodes(core: Core, name: string): Promise<void> {
+async function waitForInitialNodes(core: Core, name: string): Promise<void> {
   // Do not wait: applications add their groups on every start, before binding other modules.
   if (core.group(name) !== undefined) return;
   const module = groupModule(name);
@@ -59,12 +53,36 @@ export async function waitForInitialNodes(core: Core, name: string): Promise<voi
 }
 
 /**
- * Adds a group whose module is bound here. Retries while the fleet considers this node unreachable
- * and ignores its modules, as it briefly does after a process stall.
+ * Adds a group whose module is bound, and waits until it can be called from this node.
  *
  * @throws The fleet's refusal, or `TIMEOUT`.
  */
-export async function addToFleet(core: Core, command: AddGroup): Promise<void> {
+export async function addApplicationGroup(
+  core: Core,
+  name: string,
+  replicas: number,
+  overrides: GroupOverrides,
+): Promise<void> {
+  const passes = isInMemory(overrides) ? { passes: true } : {};
+  await waitForInitialNodes(core, name);
+  await addToFleet(core, {
+    type: "addGroup",
+    name,
+    replicas,
+    ...overrides,
+    module: groupModule(name),
+    settings: { kept: { keyspace: name, start: 0, end: HASH_END, ...passes } },
+    token: randomUUID(),
+  });
+  const added = core.group(name);
+  if (added !== undefined) await core.groups.ready(added).catch(afterEffect);
+}
+
+/**
+ * Retries while the fleet considers this node unreachable and ignores its modules, as it briefly
+ * does after a process stall.
+ */
+async function addToFleet(core: Core, command: AddGroup): Promise<void> {
   const isAdded = await retryUntilRejoined(async () => {
     const reply = await core.fleetRequest(command);
     if (reply.ok) return true;

@@ -13,14 +13,11 @@ import {
   type Result,
   type StateCopy,
 } from "../../replica/machine/machine.ts";
-import {
-  type EventBytes,
-  NativeMachine,
-  type SessionId,
-} from "../../replica/machine/native-machine.ts";
+import type { EventBytes, SessionId } from "../../replica/machine/native-machine.ts";
 import { runTracked } from "../../shard/cache/failed-queries.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
+import { ShardWrapper } from "../../shard/leader/shard-wrapper.ts";
 import { describeThrown } from "../../shard/module/describe.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { ShardObserver } from "../../shard/module/observer.ts";
@@ -43,11 +40,11 @@ export interface NativeGroupOptions<State, Arg, Ret, QArg, QRet> {
  * boxed in an array because the state may be `undefined`.
  */
 export class NativeGroup<State, Arg, Ret, QArg, QRet>
-  extends NativeMachine
+  extends ShardWrapper
   implements ApplicationMachine<State, Arg, Ret, QArg, QRet>
 {
   private readonly name: string;
-  private readonly shard: NativeShard;
+  readonly shard: NativeShard;
   private readonly engine: NativeEngine;
   private readonly hookFailed: (error: unknown) => void;
   private module: DataModule<State, Arg, Ret, QArg, QRet>;

@@ -4,6 +4,7 @@ import { ConflictChecks } from "../../admin/backup/conflicts.ts";
 import { CutParticipant } from "../../admin/backup/cut-participant.ts";
 import type { PointScheduler } from "../../admin/backup/point-scheduler.ts";
 import { BackupScans } from "../../admin/backup/scans.ts";
+import { ShardIdCalls } from "../../admin/backup/shard-ids.ts";
 import { ClusterConflict } from "../../admin/diagnostics/deployment.ts";
 import { GroupSurvey } from "../../admin/group-survey.ts";
 import { NodeReports } from "../../admin/reports.ts";
@@ -140,6 +141,7 @@ export class Core implements NodeContext, HostListener {
   readonly backupScans: BackupScans;
   readonly cuts: CutParticipant;
   readonly conflicts: ConflictChecks;
+  readonly shardIds: ShardIdCalls;
   readonly spool: Spool;
   readonly clusterConflict: ClusterConflict = new ClusterConflict();
   readonly nodeLog: NodeLog;
@@ -301,6 +303,7 @@ export class Core implements NodeContext, HostListener {
     this.backupScans = new BackupScans(this, identity);
     this.cuts = new CutParticipant(this, identity.node);
     this.conflicts = new ConflictChecks(this, identity.node);
+    this.shardIds = new ShardIdCalls(this, identity.node);
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
     this.features = new ClusterFeatures(this, {
       latestNodes: () => this.latestNodes(),

@@ -1,5 +1,6 @@
 /** Connects the admin layer to a node. */
 
+import { groupOf, isSavedGroup } from "../../admin/backup-file/group-names.ts";
 import type { KeyspaceDescription } from "../../admin/backup-file/ports.ts";
 import type { ValuePreview } from "../../admin/browse-types.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
@@ -8,13 +9,13 @@ import type { Key } from "../../base/codec/key.ts";
 import { type PreviewOptions, previewOf } from "../../base/codec/preview.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { checkOverrides, pickOverrides } from "../../base/group-overrides.ts";
+import { checkOverrides, type GroupOverrides, pickOverrides } from "../../base/group-overrides.ts";
 import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import { type CallSettings, OWN_CALL } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
 import { commitEntries } from "../../calls/transactions/restore.ts";
-import { FOR_HOSTS, groupRoute } from "../../calls/write/requests.ts";
+import { FOR_HOSTS, groupRoute, NO_KEY } from "../../calls/write/requests.ts";
 import type { DirectoryCommand, DirectoryReplies } from "../../cluster/directory/commands.ts";
 import {
   type BuiltInId,
@@ -23,9 +24,15 @@ import {
 } from "../../cluster/directory/state.ts";
 import { peerPortWarnings } from "../../cluster/membership/peer-security.ts";
 import type { FleetCommand } from "../../cluster/placement/commands.ts";
-import type { FleetState } from "../../cluster/placement/state.ts";
+import { groupModule, isApplicationGroup } from "../../cluster/placement/group.ts";
+import { type FleetState, groupById } from "../../cluster/placement/state.ts";
 import { resolveCommandOptions } from "../../config/options/call-options.ts";
-import { checkKeyspaceName, checkPolicy, checkReplicas } from "../../config/options/checks.ts";
+import {
+  checkGroupName,
+  checkKeyspaceName,
+  checkPolicy,
+  checkReplicas,
+} from "../../config/options/checks.ts";
 import { checkListOptions, cursorOf, type ListOptions } from "../../config/options/list-options.ts";
 import type { RaftOptions } from "../../config/options/raft-options.ts";
 import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
@@ -37,6 +44,7 @@ import type {
   ValueReply,
 } from "../../shard/protocol/requests.ts";
 import { EVERY_KEY } from "../../shard/protocol/requests.ts";
+import { addApplicationGroup } from "../consensus-groups/application-groups.ts";
 import type { Core } from "../core/core.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { INDEXES_LEVEL } from "../keyspaces/declared-indexes.ts";
@@ -78,6 +86,7 @@ export class NodeAdminPorts implements AdminPorts {
   readonly backupScans: AdminPorts["backupScans"];
   readonly cuts: AdminPorts["cuts"];
   readonly conflicts: AdminPorts["conflicts"];
+  readonly shardIds: AdminPorts["shardIds"];
   readonly spool: AdminPorts["spool"];
   readonly schedules: AdminPorts["schedules"];
   readonly indexes: AdminPorts["indexes"];
@@ -96,6 +105,7 @@ export class NodeAdminPorts implements AdminPorts {
     this.backupScans = core.backupScans;
     this.cuts = core.cuts;
     this.conflicts = core.conflicts;
+    this.shardIds = core.shardIds;
     this.spool = core.spool;
     this.indexes = indexPorts(service);
     this.schedules = new NodeScheduleReads(core, keyspaces);
@@ -213,10 +223,11 @@ export class NodeAdminPorts implements AdminPorts {
   async shardCommand(group: number, command: ShardCommand): Promise<ShardReply> {
     const length = command.type === "placeSpooled" ? command.length : 0;
     const timeout = timeoutForPayload(SHARD_COMMAND_CALL.timeout, length);
-    return (await this.core.command(group, command, {
-      ...SHARD_COMMAND_CALL,
-      timeout,
-    })) as ShardReply;
+    const known = groupById(this.core.fleet, group);
+    // A command without a key would go to a consensus group's module.
+    const key = known !== undefined && isApplicationGroup(known) ? FOR_HOSTS : NO_KEY;
+    const call = { ...SHARD_COMMAND_CALL, timeout };
+    return (await this.core.client.command(groupRoute(group), key, command, call)) as ShardReply;
   }
 
   hashOf(keyspace: number, key: Uint8Array) {
@@ -224,22 +235,18 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   isBound(keyspace: string): boolean {
-    const module = keyspaceModule(keyspace);
+    const module = isSavedGroup(keyspace)
+      ? groupModule(groupOf(keyspace))
+      : keyspaceModule(keyspace);
     return [...this.core.fleet.nodes.values()].some(({ modules }) => modules.includes(module));
   }
 
   async register(keyspace: KeyspaceDescription) {
-    const { name, policy, replicas, durability, electionTimeout = 0 } = keyspace;
+    const { name, policy, replicas } = keyspace;
     checkKeyspaceName(name);
     checkReplicas(replicas, "INVALID_ARGUMENT");
     const fields = checkPolicy(policy);
-    checkOverrides(keyspace);
-    // A keyspace's election timeout cannot be shorter than the nodes', so fall back to theirs.
-    const isAllowed = electionTimeout >= this.core.settings.electionTimeout;
-    const own = pickOverrides({
-      durability,
-      electionTimeout: isAllowed ? electionTimeout : undefined,
-    });
+    const own = this.overridesFor(keyspace);
     const service = await this.service();
     await service.registerIfMissing(
       name,
@@ -247,6 +254,20 @@ export class NodeAdminPorts implements AdminPorts {
       { replicas, ...own, ordered: keyspace.ordered === true },
       this.partToHost(keyspace),
     );
+  }
+
+  async addGroup(name: string, saved: KeyspaceDescription): Promise<void> {
+    checkGroupName(name);
+    checkReplicas(saved.replicas, "INVALID_ARGUMENT");
+    await addApplicationGroup(this.core, name, saved.replicas, this.overridesFor(saved));
+  }
+
+  private overridesFor(saved: GroupOverrides): GroupOverrides {
+    checkOverrides(saved);
+    const { durability, electionTimeout = 0 } = saved;
+    // A group's election timeout cannot be shorter than the nodes', so fall back to theirs.
+    const isAllowed = electionTimeout >= this.core.settings.electionTimeout;
+    return pickOverrides({ durability, electionTimeout: isAllowed ? electionTimeout : undefined });
   }
 
   async addIndexes(keyspace: string, indexes: readonly IndexDefinition[]): Promise<void> {
@@ -280,6 +301,7 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   restoreMarker(keyspace: string): string | undefined {
+    if (isSavedGroup(keyspace)) return undefined;
     const builtIn = this.directory().keyspaces.get(keyspace)?.settings.builtIn;
     const module = builtIn
       ? this.keyspaces.builtIns.find(builtIn)

@@ -9,7 +9,8 @@ import type { Sender } from "./senders.ts";
 /** Encoded result size of a command with an idempotency key. Shards keep these results in memory. */
 const ID_RESULT_BYTES_MAX = 8 * 1024;
 
-const NAME_BYTES = 8;
+/** The size of the hash by which a shard knows an id. */
+export const ID_NAME_BYTES = 8;
 const CHECKSUM_BYTES = 8;
 /** The checksum's size in the format of 0.4.0. The engine shortens it when it finds such an id. */
 const SESSION_CHECKSUM_BYTES = 16;
@@ -61,7 +62,7 @@ export class IdempotencyKey {
     const reply = (checksumBytes: number) =>
       Buffer.concat([checksum.subarray(0, checksumBytes), bytes]);
     return target === "segments"
-      ? { name: name.subarray(0, NAME_BYTES), reply: reply(CHECKSUM_BYTES) }
+      ? { name: name.subarray(0, ID_NAME_BYTES), reply: reply(CHECKSUM_BYTES) }
       : { sender: target, request, result: new EncodedResult(reply(SESSION_CHECKSUM_BYTES)) };
   }
 

@@ -2,6 +2,7 @@
  * The byte layout of a native shard's log entries and of their apply results. The counterpart is
  * `crates/state`; docs/internals/formats.md describes the format.
  */
+
 import { type KeyIdentity, writeIdentity } from "../../base/codec/key.ts";
 import { writeNumber } from "../../base/codec/number.ts";
 import { Reader, readLength, readVarint } from "../../base/codec/reader.ts";
@@ -15,6 +16,7 @@ import { ENTRY_BYTES_MAX, UNFRAGMENTED_ENTRY_BYTES_MAX } from "../../base/limits
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
 import type { SessionId } from "../../replica/machine/native-machine.ts";
+import type { CommandId } from "../protocol/command-id.ts";
 import { movedRefusal } from "../protocol/ownership.ts";
 import { badStampRefusal } from "../protocol/refusals.ts";
 import type { ShardCommand, ShardReply } from "../protocol/requests.ts";
@@ -48,6 +50,7 @@ const STAMPS = 39;
 const INDEX_KEYS = 61;
 const IDS = 63;
 const INDEXES = 71;
+const RESTORED_IDS = 73;
 
 const FRAGMENT_BYTES = 1024 * 1024;
 
@@ -271,6 +274,19 @@ export class EntryWriter {
     const section = this.beginSection(IDS);
     writeLong(entry, clock);
     for (const { name, reply } of ids) {
+      writeBytes(entry, name);
+      writeSized(entry, reply);
+    }
+    endSized(entry, section);
+  }
+
+  /** Adds a reading of the ID clock, and the idempotency keys that a restore adds or forgets. */
+  addRestoredIds(clock: number, ids: readonly CommandId[]): void {
+    const { entry } = this;
+    const section = this.beginSection(RESTORED_IDS);
+    writeLong(entry, clock);
+    for (const [key, name, reply] of ids) {
+      writeSized(entry, key);
       writeBytes(entry, name);
       writeSized(entry, reply);
     }

@@ -30,6 +30,7 @@ import {
 import type { CommandRunner } from "../module/command.ts";
 import type { Expiry } from "../module/expiry.ts";
 import type { ShardObserver } from "../module/observer.ts";
+import type { CommandId } from "../protocol/command-id.ts";
 import type { HostedShard } from "../protocol/hosted-shard.ts";
 import { unreadableRefusal } from "../protocol/refusals.ts";
 import type { ClearCommand, ShardCommand, ShardReply } from "../protocol/requests.ts";
@@ -218,7 +219,7 @@ export class Leadership {
       engine,
       group,
       mayBeDue: (now) => this.scanner.mayBeDue(now),
-      logTime: () => this.logAlone(() => undefined),
+      logTime: async () => void (await this.logAlone(() => undefined)),
     });
     this.alarms = new AlarmDispatcher({
       tick: () => this.clock.tick(),
@@ -239,7 +240,7 @@ export class Leadership {
       isSettled: holders.isSettled,
       owns: (hash) => shard.owns(hash),
       // A bulk operation may be waiting for it.
-      barrier: () => this.logAlone(() => undefined, false),
+      barrier: async () => void (await this.logAlone(() => undefined, false)),
       hasIntentBefore: (epoch) => this.transactions.hasIntentBefore(epoch),
       isPaused: () => this.transactions.isInBackupCut,
       probe: (writer, gains) => transactionPeers.probe(writer, gains),
@@ -513,22 +514,28 @@ export class Leadership {
   }
 
   /** Replicates a step of building indexes. Also resolves if it may have been lost. */
-  indexKeys(declared?: IndexSet): Promise<void> {
-    return this.logAlone((writer) => writer.addIndexKeys(declared));
+  async indexKeys(declared?: IndexSet): Promise<void> {
+    await this.logAlone((writer) => writer.addIndexKeys(declared));
   }
 
-  /** Replicates an entry with the current time. Also resolves if it may have been lost. */
-  private logAlone(write: ControlSection["write"], yieldsToBulk = true): Promise<void> {
+  /** Adds or forgets idempotency keys. Resolves to `false` if the entry may have been lost. */
+  restoreIds(ids: readonly CommandId[]): Promise<boolean> {
+    return this.logAlone((writer) => this.queues.ids.writeRestored(writer, ids));
+  }
+
+  /** Replicates an entry with the current time. Resolves to `false` if it may have been lost. */
+  private logAlone(write: ControlSection["write"], yieldsToBulk = true): Promise<boolean> {
     return new Promise((resolve) => {
+      const giveUp = () => resolve(false);
       const onResult = () => {
-        this.steps.delete(onResult);
-        resolve();
+        this.steps.delete(giveUp);
+        resolve(true);
       };
       const send = () => {
         this.clock.now();
         this.queues.sendAlone({ call: null, write, onResult });
       };
-      this.steps.add(onResult);
+      this.steps.add(giveUp);
       if (yieldsToBulk && this.bulk.isBlocking) this.bulk.hold(send);
       else send();
     });
@@ -623,7 +630,7 @@ export class Leadership {
     // A shard with an implicit key is an application's consensus group.
     const isForMembers = isForHost || this.context.onlyKey !== null;
     if (isClient && isForMembers) this.settled(call, membersOnly());
-    else if (isForHost) this.sendCheck(call);
+    else if (isForHost) this.dispatchForHost(call);
     else if (call.keyEnd === call.keyStart) this.dispatchKeyless(call);
     else if (this.isBlocking) this.onceFree(() => this.dispatchInBurst(call));
     else this.dispatch(call);
@@ -717,7 +724,15 @@ export class Leadership {
     this.step(step).then(onResult, () => undefined); // On failure the ticket was already returned.
   }
 
-  /** The only command for runtimes requests checksums. Its result is their log index. */
+  /** A consensus group is restored this way, because its other commands go to the module. */
+  private dispatchForHost(call: Call): void {
+    const command = readArgument(call) as ShardCommand | null | undefined;
+    if (command?.type === "place") this.bulk.add(call, command);
+    else if (command?.type === "placeSpooled") this.bulk.addSpooled(call, command);
+    else this.sendCheck(call);
+  }
+
+  /** Requests checksums. The result is their log index. */
   private sendCheck(call: Call): void {
     this.queues.send({
       call,

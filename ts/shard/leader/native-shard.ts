@@ -41,6 +41,7 @@ import type { ShardObserver } from "../module/observer.ts";
 import { isInExpiringQuery, queryContext, runQuery, runQueryWithExpiry } from "../module/query.ts";
 import { TermChecks } from "../module/term-checks.ts";
 import type { WorkMeter } from "../module/work-meter.ts";
+import type { CommandId } from "../protocol/command-id.ts";
 import type { KeyIndex, ShardEntry } from "../protocol/entry.ts";
 import type { EntryImage } from "../protocol/entry-codec.ts";
 import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
@@ -668,6 +669,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
       return found.ends !== 0 && found.ends <= now ? undefined : found;
     };
     return planRestore({ ...rule, entries }, range, now, find, module)?.reply;
+  }
+
+  /** Adds or forgets idempotency keys. Resolves to `false` if that may not have happened. */
+  async restoreIds(ids: readonly CommandId[]): Promise<boolean> {
+    return this.leaderInfo !== null && this.leadership.restoreIds(ids);
   }
 
   /** A consensus group's key and committed value. */

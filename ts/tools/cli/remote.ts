@@ -1,6 +1,8 @@
 /** The cluster interfaces of backup, restore, export and import, over HTTP. */
+
 import { randomUUID } from "node:crypto";
 import { isLargeChunk } from "../../admin/backup-file/format.ts";
+import type { IdStore } from "../../admin/backup-file/id-store.ts";
 import type {
   BackupSource,
   ChunkBatch,
@@ -14,6 +16,7 @@ import type {
   TargetKeyspace,
 } from "../../admin/backup-file/ports.ts";
 import { needsUpgrade } from "../../admin/backup-file/restore-scope.ts";
+import { encodeValue } from "../../base/codec/value.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { chunksOf } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";
@@ -32,6 +35,11 @@ export class RemoteCluster implements BackupSource {
     renew: (cut) => this.call("backup/renew", { ...cut }),
     release: (cut) => this.call("backup/release", { ...cut }, this.cleanupSignal()),
   };
+  readonly ids: IdStore = {
+    list: ({ name, number }, query) => this.call("backup/ids", { keyspace: name, number, query }),
+    write: ({ name, number }, ids) =>
+      this.call("restore/ids", { keyspace: name, number, ids: base64(encodeValue(ids)) }),
+  };
   private readonly server: Connection;
   private readonly signal: AbortSignal | undefined;
 
@@ -40,8 +48,8 @@ export class RemoteCluster implements BackupSource {
     this.server = server;
   }
 
-  async describe(): Promise<ClusterDescription> {
-    const cluster = await this.call<ClusterDescription>("backup/describe", {});
+  async describe({ withGroups = true } = {}): Promise<ClusterDescription> {
+    const cluster = await this.call<ClusterDescription>("backup/describe", { withGroups });
     if (cluster.needsCut === undefined) throw outdatedError(this.server.address);
     return cluster;
   }
@@ -110,7 +118,6 @@ export class RemoteCluster implements BackupSource {
     rule: ConflictRule,
   ): Promise<PlacedEntries> {
     const request = { keyspace: name, number, ...rule };
-    const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString("base64");
     if (!isLargeChunk(entries))
       return this.call(operation, { ...request, entries: base64(entries) });
     const upload = randomUUID();
@@ -138,6 +145,10 @@ export class RemoteCluster implements BackupSource {
       }
     }
   }
+}
+
+function base64(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString("base64");
 }
 
 /** Rebuilds the node's error. Unknown codes, such as `NO_ANSWER`, become `BACKUP_FAILED`. */

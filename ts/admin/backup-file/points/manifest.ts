@@ -1,7 +1,9 @@
 /** The manifest of a restore point. docs/internals/formats.md describes it. */
+
 import { RaftKVError } from "../../../base/errors.ts";
 import { backupDamaged, manifestChecksum } from "../format.ts";
 import { readDocument, type StoredFile } from "../reader.ts";
+import { idsFilesOf } from "../saved-ids.ts";
 import { missingObject } from "../storage/errors.ts";
 import type { BackupStorage } from "../storage/storage.ts";
 import type { BackupKeyspace, BackupView } from "../types.ts";
@@ -67,8 +69,9 @@ export function ignoreDamage(error: unknown): undefined {
 }
 
 /** The files that a keyspace needs, by their names within the cluster's folder. */
-export function filesOf({ name, layers }: PointKeyspace): StoredFile[] {
-  return layers.map((layer) => ({ ...layer, name }));
+export function filesOf(keyspace: PointKeyspace): StoredFile[] {
+  const { name, layers } = keyspace;
+  return [...layers.map((layer) => ({ ...layer, name })), ...idsFilesOf(keyspace)];
 }
 
 /** File names must not escape the cluster's folder. */

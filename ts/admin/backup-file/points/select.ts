@@ -1,8 +1,10 @@
 /** Chooses a restore point, and presents it as a backup. */
+
 import { RaftKVError } from "../../../base/errors.ts";
 import { backupDamaged } from "../format.ts";
 import type { EntryChunk } from "../ports.ts";
 import { readChunks } from "../reader.ts";
+import { isIdsFile } from "../saved-ids.ts";
 import type { BackupStorage } from "../storage/storage.ts";
 import type { BackupKeyspace, BackupView } from "../types.ts";
 import { Catalog } from "./catalog.ts";
@@ -67,10 +69,13 @@ export class SelectedPoint {
 
   /** Yields a keyspace's verified entries in hash order. */
   async *chunks(
-    { name }: BackupKeyspace,
+    saved: BackupKeyspace,
     signal: AbortSignal | undefined,
   ): AsyncGenerator<EntryChunk, void, undefined> {
     const { storage, folder } = this.catalog;
+    if (isIdsFile(saved))
+      return yield* readChunks(storage, { ...saved, file: folder + saved.file }, signal);
+    const { name } = saved;
     const keyspace = this.manifest.keyspaces.find((it) => it.name === name) as PointKeyspace;
     await storage.revokeWorldAccess?.(filesOf(keyspace).map(({ file }) => folder + file));
     let keys = 0;

@@ -1,4 +1,5 @@
 /** Writes a restore point. */
+
 import { randomBytes } from "node:crypto";
 import { RaftKVError } from "../../../base/errors.ts";
 import { HASH_END } from "../../../base/limits.ts";
@@ -15,8 +16,9 @@ import {
   type SourceKeyspace,
 } from "../ports.ts";
 import { fetchChunks, isRetryable } from "../save.ts";
+import { ALL_IDS, saveIds } from "../saved-ids.ts";
 import type { BackupStorage } from "../storage/storage.ts";
-import type { BackupKeyspace, BackupOptions } from "../types.ts";
+import type { BackupKeyspace, BackupOptions, IdsFile } from "../types.ts";
 import { describeRange, KeyspaceWriter } from "../writer.ts";
 import { keptLayers, unusableFiles } from "./base.ts";
 import { Catalog, describePoint, type RestorePoint } from "./catalog.ts";
@@ -36,6 +38,9 @@ export interface PointOptions extends Pick<BackupOptions, "onProgress" | "signal
   /** Runs right before the point becomes visible, and prevents that by throwing. */
   readonly beforeCommit?: (() => Promise<void>) | undefined;
 }
+
+/** Files of a keyspace's idempotency keys, after which a point saves those anew that have not expired. */
+const IDS_FILES_MAX = 32;
 
 /** A keyspace that the cut lacks may hold part of a transaction. */
 class KeyspacesChanged extends Error {}
@@ -69,6 +74,8 @@ class PointWriter {
   private readonly number: number;
   /** The layers that each keyspace builds on. */
   private readonly bases = new Map<string, readonly Layer[]>();
+  /** The previous point's keyspaces, if their files of idempotency keys are sound. */
+  private readonly idBases = new Map<string, PointKeyspace>();
   private attempt = "";
   /** The files that no manifest can refer to. */
   private unpublished: string[] = [];
@@ -102,7 +109,9 @@ class PointWriter {
     const previous = await catalog.read(number - 1).catch(ignoreDamage);
     if (previous?.hashVersion !== HASH_VERSION) return;
     const unusable = await unusableFiles(catalog, previous, this.options.signal);
-    for (const { name, layers } of previous.keyspaces) {
+    for (const keyspace of previous.keyspaces) {
+      const { name, layers, ids = [] } = keyspace;
+      if (!ids.some(({ file }) => unusable.has(file))) this.idBases.set(name, keyspace);
       const first = layers.findIndex(({ file }) => unusable.has(file));
       this.bases.set(name, keptLayers(first === -1 ? layers : layers.slice(0, first), number));
     }
@@ -121,7 +130,8 @@ class PointWriter {
         const selection = { cluster, keyspaces, lost: [], signal: options.signal };
         return await withCut(source, selection, (pinned) => this.upload(pinned, cluster));
       } catch (error) {
-        const isRemoved = error instanceof RaftKVError && error.code === "NO_SUCH_KEYSPACE";
+        const isRemoved =
+          error instanceof RaftKVError && ["NO_SUCH_KEYSPACE", "NOT_FOUND"].includes(error.code);
         if (!isRemoved && !(error instanceof KeyspacesChanged)) throw error;
         if (attempt === CUT_ATTEMPTS) throw failed("keyspaces kept being created or removed");
       }
@@ -162,6 +172,7 @@ class PointWriter {
       uploadedBytes: this.uploadedBytes,
       isFull: keyspaces.every(({ layers }) => layers[0]?.point === this.number),
       keyspaces,
+      ...(cluster.omitted && { omitted: cluster.omitted }),
     };
   }
 
@@ -178,6 +189,7 @@ class PointWriter {
       const layer = await this.uploadLayer(pinned, keyspace, ranges, report);
       layers = ranges.some(({ delta }) => delta !== undefined) ? [...layers, layer] : [layer];
     }
+    const ids = await this.uploadIds(keyspace, ranges);
     const keys = sumOf(ranges, "keys");
     const stored = sumOf(layers, "keys");
     return {
@@ -186,7 +198,28 @@ class PointWriter {
       bytes: Math.round(sumOf(layers, "bytes") * (stored === 0 ? 1 : keys / stored)),
       ranges: ranges.map((range) => ({ ...describeRange(range), keys: range.keys })),
       layers,
+      ...(ids.length > 0 && { ids }),
     };
+  }
+
+  /** Adds the new idempotency keys to the previous point's, if the same leaders have read on from it. */
+  private async uploadIds(
+    keyspace: SourceKeyspace,
+    ranges: readonly OpenedRange[],
+  ): Promise<readonly IdsFile[]> {
+    const { ids: store } = this.source;
+    if (store === undefined) return [];
+    const { ids: earlier = [], ranges: before = [] } = this.idBases.get(keyspace.name) ?? {};
+    const continued = ranges.map((range) => {
+      const same = before.find(({ start, end }) => start === range.start && end === range.end);
+      return { ...range, after: range.delta && same?.position };
+    });
+    const isContinued =
+      earlier.length < IDS_FILES_MAX && continued.every(({ after }) => after !== undefined);
+    const added = await saveIds(store, keyspace, isContinued ? continued : ranges, (name, chunks) =>
+      this.uploadFile({ ...keyspace, name }, (writer) => writer.range(ALL_IDS, chunks)),
+    );
+    return isContinued ? [...earlier, ...added] : added;
   }
 
   private async uploadLayer(

@@ -1,4 +1,5 @@
 /** The leader's part in storing idempotency keys. The counterpart is `crates/state/src/ids/`. */
+
 import type { NativeEngine, NativeShardInfo } from "../../../replica/addon/engine-types.ts";
 import type { Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
@@ -11,6 +12,7 @@ import {
   type Outcome,
   RUN_AGAIN,
 } from "../../format/entry.ts";
+import type { CommandId } from "../../protocol/command-id.ts";
 import { idsFull } from "../../protocol/refusals.ts";
 
 /** The feature level from which shards store ids in segments and keep them for ten minutes. */
@@ -213,6 +215,13 @@ export class ShardIds {
     writer.addIds(this.readClock(), inSegments);
     key.sections++;
     this.room -= writer.length - start;
+    this.scheduleTick();
+  }
+
+  /** Adds the ids of a restore, whatever the capacity. Needs the feature level. */
+  writeRestored(writer: EntryWriter, ids: readonly CommandId[]): void {
+    writer.addRestoredIds(this.readClock(), ids);
+    this.room = 0;
     this.scheduleTick();
   }
 

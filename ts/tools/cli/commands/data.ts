@@ -79,7 +79,7 @@ async function changeStore(
 ): Promise<Json> {
   const { server, confirm, positionals } = invocation;
   const [keyspace = ""] = positionals;
-  const cluster = await new RemoteCluster(server).describe();
+  const cluster = await new RemoteCluster(server).describe({ withGroups: false });
   const found = cluster.keyspaces.find(({ name }) => name === keyspace);
   if (found === undefined) {
     const message = `there is no keyspace ${keyspace}; \`raft-kv keyspaces\` lists them`;

@@ -28,7 +28,7 @@ export const exportData: CliCommand = {
     const file = path === "/dev/stdout" ? "-" : path;
     const name = String(options.keyspace ?? STORE_NAME);
     if (name === "") throw new UsageError("--keyspace is empty: give it a name");
-    const { keyspaces } = await new RemoteCluster(server).describe();
+    const { keyspaces } = await new RemoteCluster(server).describe({ withGroups: false });
     const [keyspace] = selectKeyspaces(keyspaces, [name], "the cluster") as [SourceKeyspace];
     const progress = new StreamProgress(errors, json || (file === "-" && screen.isTerminal));
     const total = { keyspace: name, records: 0, bytes: 0 };

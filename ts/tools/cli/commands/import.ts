@@ -134,7 +134,7 @@ async function load(
   const keyspace = String(options.keyspace ?? STORE_NAME);
   const [overwrite, isDryRun] = [options.overwrite === true, options["dry-run"] === true];
   const cluster = new RemoteCluster(server);
-  const destination = findDestination(await cluster.describe(), keyspace, {
+  const destination = findDestination(await cluster.describe({ withGroups: false }), keyspace, {
     create: options.create === true,
     mustBeStore: source instanceof RedisSource,
   });

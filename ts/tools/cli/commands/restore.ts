@@ -3,7 +3,11 @@ import { checkRestoreOptions } from "../../../admin/backup/options.ts";
 import { withBackup } from "../../../admin/backup-file/open.ts";
 import { type RestoreSettings, restoreOpened } from "../../../admin/backup-file/restore.ts";
 import { selectSaved } from "../../../admin/backup-file/restore-scope.ts";
-import type { RestoredKeyspace, RestoreView } from "../../../admin/backup-file/types.ts";
+import type {
+  RestoredIds,
+  RestoredKeyspace,
+  RestoreView,
+} from "../../../admin/backup-file/types.ts";
 import { parsePrefix } from "../../../admin/browse.ts";
 import { toJson } from "../../../admin/json.ts";
 import { messageOf, RaftKVError } from "../../../base/errors.ts";
@@ -111,6 +115,7 @@ function show(screen: Screen, view: RestoreView, settings: RestoreSettings): voi
   const { exact, prefix, dryRun, time } = settings;
   const columns = exact ? [...RESTORED, DELETED] : RESTORED;
   screen.table(columns, view.keyspaces, "the backup has no keyspaces");
+  if (view.ids !== undefined) showIds(screen, view.ids);
   if (prefix !== undefined && view.keys === 0) {
     const hint = typeof prefix === "string" ? ". For array keys, write an array: '[\"acme\"]'" : "";
     const text = `no key of the backup has the prefix ${keyAsJson(toJson(prefix))}${hint}`;
@@ -125,12 +130,21 @@ function show(screen: Screen, view: RestoreView, settings: RestoreSettings): voi
   } else if (exact || time !== undefined) screen.line(`restored the state of ${view.time}`);
 }
 
+function showIds(screen: Screen, { saved, forgotten, partlyUndone }: RestoredIds): void {
+  screen.line(
+    `idempotency keys: ${count(saved)} from the backup, ${count(forgotten)} of undone writes that can be applied again`,
+  );
+  if (partlyUndone === 0) return;
+  const text = `${pluralize(partlyUndone, "later transaction")} also wrote keys that this restore leaves alone, and will not be applied again. To undo them whole, restore all their keyspaces together with --exact`;
+  screen.line(screen.paint(text, "yellow"));
+}
+
 function total({ keyspaces }: RestoreView, field: "placed" | "deleted"): number {
   return keyspaces.reduce((sum, keyspace) => sum + keyspace[field], 0);
 }
 
 function suggestOverwrite(error: unknown): never {
   if (!(error instanceof RaftKVError) || error.code !== "RESTORE_CONFLICT") throw error;
-  const message = error.message.replace("overwrite such keys", "$&: --overwrite");
+  const message = error.message.replace(/overwrite (such keys|it)\b/, "$&: --overwrite");
   throw new CallFailed(error.code, message, error.action, error.outcome);
 }

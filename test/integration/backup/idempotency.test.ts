@@ -1,0 +1,161 @@
+/** After a restore, an idempotency key is known exactly if its write is in place. */
+import { readdirSync, truncateSync } from "node:fs";
+import { join } from "node:path";
+import { describe, expect, it } from "vitest";
+import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
+import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import type { RestoreOptions } from "../../../ts/index.ts";
+import { openQueue } from "../../../ts/parts/index.ts";
+import { remoteOf } from "../admin/support/requests.ts";
+import { range } from "../node/listing/support.ts";
+import { adderModule } from "../node/support/modules.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+
+type Form = "command" | "atomic" | "transaction";
+
+/** Two keyspaces of sums, in which an event adds 1. */
+async function openLedger(form: Form) {
+  const node = await openNode({ admin: { port: 0 } });
+  const { kv, fleet } = node;
+  const open = (name: string) =>
+    kv.openKeyspace(name, adderModule, null, { maxShards: 4 }, { ordered: true });
+  const [usage, other] = [await open("usage"), await open("other")];
+  const feed = (key: string, id: string, keyspace = usage) => {
+    if (form === "command") return keyspace.command(key, 1, { id });
+    if (form === "atomic") return kv.atomic().command(keyspace, key, 1).commit({ id });
+    return kv.transaction((tx) => tx.command(keyspace, key, 1), { id });
+  };
+  /** Whether feeding an event changes its key. */
+  const applies = async (key: string, id: string, keyspace = usage) => {
+    const before = await keyspace.query(key, null);
+    await feed(key, id, keyspace);
+    return (await keyspace.query(key, null)) !== before;
+  };
+  const save = async (keyspaces?: string[]) => {
+    const directory = join(scratchDirectory(), "backup");
+    await fleet.admin.backup(directory, { keyspaces });
+    return directory;
+  };
+  const restore = (directory: string, options?: RestoreOptions) =>
+    fleet.admin.restore(directory, options);
+  return { node, usage, other, feed, applies, save, restore };
+}
+
+describe.each<Form>(["command", "atomic", "transaction"])("the ID of a %s", (form) => {
+  it.each([
+    // Whether the later events on a changed, a deleted, a new, and a new and deleted key apply again.
+    [{ overwrite: true }, [true, true, false, false]],
+    [{ exact: true }, [true, true, true, true]],
+    [{ exact: true, prefix: "new" }, [false, false, true, true]],
+    [{ prefix: "deleted" }, [false, true, false, false]],
+    [{ exact: true, dryRun: true }, [false, false, false, false]],
+    [{ exact: true, as: "copy" }, [false, false, false, false]],
+  ])("is forgotten only where %o undoes its write", async (options, expected) => {
+    const { usage, other, feed, applies, save, restore } = await openLedger(form);
+    const keys = ["changed", "deleted", "new", "new and deleted"];
+    for (const key of keys.slice(0, 2)) await feed(key, `saved ${key}`);
+    const directory = await save(["usage"]);
+    for (const key of keys) await feed(key, `later ${key}`);
+    await feed("changed", "elsewhere", other);
+    await usage.clear({ prefix: "deleted" });
+    await usage.clear({ prefix: "new and" });
+    await restore(directory, options);
+    expect(await Promise.all(keys.map((key) => applies(key, `later ${key}`)))).toEqual(expected);
+    for (const key of keys) expect(await applies(key, `later ${key}`)).toBe(false);
+    for (const key of keys.slice(0, 2)) expect(await applies(key, `saved ${key}`)).toBe(false);
+    expect(await applies("changed", "elsewhere", other)).toBe(false);
+  });
+
+  it("stays known if a restore finds its key equal and leaves it alone", async () => {
+    const { usage, feed, applies, save, restore } = await openLedger(form);
+    await usage.command("a", 1);
+    const directory = await save();
+    await feed("a", "later");
+    await usage.command("a", -1);
+    await restore(directory);
+    expect(await applies("a", "later")).toBe(false);
+  });
+
+  it("follows its write backward and forward, across a split", async () => {
+    const { node, feed, applies, save, restore } = await openLedger(form);
+    const keys = range(0, 12).map(String);
+    const all = (step: string, run = applies) =>
+      Promise.all(keys.map((key) => run(key, `${step} ${key}`)));
+    const feedAll = (step: string) => Promise.all(keys.map((key) => feed(key, `${step} ${key}`)));
+    await feedAll("first");
+    const first = await save();
+    await node.fleet.admin.split("usage_0");
+    await feedAll("second");
+    const second = await save();
+    const { ids } = await restore(first, { exact: true });
+    expect(ids).toEqual({ saved: 12, forgotten: 12, partlyUndone: 0 });
+    await restore(second, { exact: true });
+    expect([...(await all("first")), ...(await all("second"))]).not.toContain(true);
+    await restore(first, { exact: true });
+    expect(await all("second")).not.toContain(false);
+  });
+
+  it("reaches a new cluster through the admin server", async () => {
+    const [from, to] = [await openLedger(form), await openLedger(form)];
+    const result = await from.feed("a", "saved");
+    const directory = join(scratchDirectory(), "backup");
+    await saveBackup(remoteOf(from.node.fleet), directory);
+    await to.feed("a", "undone");
+    await restoreBackup(directory, remoteOf(to.node.fleet).target, { overwrite: true });
+    expect(await to.feed("a", "saved")).toEqual(result);
+    expect([await to.applies("a", "saved"), await to.applies("a", "undone")]).toEqual([
+      false,
+      true,
+    ]);
+  });
+});
+
+it("keeps and reports a transaction of which only some writes are undone", async () => {
+  const { node, usage, other, save, restore } = await openLedger("atomic");
+  const directory = await save();
+  const both = () =>
+    node.kv.atomic().command(usage, "a", 1).command(other, "a", 1).commit({ id: "both" });
+  await both();
+  const { ids } = await restore(directory, { exact: true, keyspaces: ["usage"] });
+  expect(ids).toEqual({ saved: 0, forgotten: 0, partlyUndone: 1 });
+  await both();
+  expect([await usage.query("a", null), await other.query("a", null)]).toEqual([undefined, 1]);
+  await restore(directory, { exact: true });
+  await both();
+  expect([await usage.query("a", null), await other.query("a", null)]).toEqual([1, 1]);
+});
+
+it.each([{ exact: true }, { overwrite: true }])(
+  "frees the IDs of jobs that %o drops",
+  async (options) => {
+    const { node, save, restore } = await openLedger("atomic");
+    const { kv } = node;
+    const queue = await openQueue<string>("mails", { kv });
+    const enqueue = () =>
+      kv
+        .atomic()
+        .command(...queue.addCommand("c", { id: "enqueued" }))
+        .commit({ id: "c" });
+    await queue.add("a", { id: "saved" });
+    const directory = await save();
+    await queue.add("b", { id: "later" });
+    await enqueue();
+    await restore(directory, options);
+    expect(await queue.add("a", { id: "saved" })).toMatchObject({ added: false });
+    expect(await queue.add("b", { id: "later" })).toMatchObject({ added: true });
+    await enqueue();
+    await expect.poll(() => queue.counts()).toMatchObject({ waiting: 3 });
+  },
+);
+
+it("names a damaged file of IDs before it writes anything", async () => {
+  const { usage, feed, save, restore } = await openLedger("command");
+  await feed("a", "saved");
+  const directory = await save();
+  await usage.clear();
+  const file = readdirSync(directory).find((name) => name.includes("-ids-usage")) as string;
+  truncateSync(join(directory, file), 20);
+  const message = expect.stringContaining(file);
+  await expect(restore(directory)).rejects.toMatchObject({ code: "BACKUP_DAMAGED", message });
+  expect(await usage.query("a", null)).toBeUndefined();
+});

@@ -1,0 +1,135 @@
+/** Presents the application's consensus groups to backups and restores as keyspaces. */
+
+import { RaftKVError } from "../../base/errors.ts";
+import { checkOverrides, pickOverrides } from "../../base/group-overrides.ts";
+import { HASH_END } from "../../base/limits.ts";
+import { AUTOMATIC_POLICY } from "../../base/policy.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { nodesBlocking } from "../../cluster/placement/feature-level.ts";
+import {
+  type FleetGroup,
+  isApplicationGroup,
+  isNativeGroup,
+} from "../../cluster/placement/group.ts";
+import { groupOf, savedNameOf } from "../backup-file/group-names.ts";
+import type {
+  KeyspaceDescription,
+  Registration,
+  SourceKeyspace,
+  TargetKeyspace,
+} from "../backup-file/ports.ts";
+import type { Omission } from "../backup-file/types.ts";
+import type { AdminPorts } from "../ports.ts";
+
+/** The feature level whose leaders read and write groups and idempotency keys for a backup. */
+export const COMPLETE_BACKUPS_LEVEL = 4;
+
+/** The names of the members that run 0.4.0. */
+export function olderNodes(ports: AdminPorts): string[] {
+  return nodesBlocking(ports.fleet().nodes.values(), COMPLETE_BACKUPS_LEVEL).map(
+    ({ name }) => name,
+  );
+}
+
+/** Brings the local copy of the fleet up to date, with a command that changes nothing. */
+export function syncFleet(ports: AdminPorts): Promise<void> {
+  return ports.fleetCommand({ type: "confirmTargets", targets: [] });
+}
+
+/** The groups that a backup can hold, and the others. */
+export function describeGroups(ports: AdminPorts): {
+  groups: SourceKeyspace[];
+  omitted: Omission[];
+} {
+  const groups: SourceKeyspace[] = [];
+  const omitted: Omission[] = [];
+  const isUpgrading = olderNodes(ports).length > 0;
+  const all = ports.fleet().groups.values().filter(isCurrent);
+  for (const group of all.sort((a, b) => (a.name < b.name ? -1 : 1))) {
+    const { id: number, replicas } = group;
+    const name = savedNameOf(group.name);
+    const shards = [{ name: group.name, start: 0, end: HASH_END }];
+    if (!isNativeGroup(group))
+      omitted.push({ name, reason: "raft-kv 0.1.0 added it. Query and save its state yourself" });
+    else if (isUpgrading)
+      omitted.push({ name, reason: "some nodes run an older raft-kv. Finish the upgrade" });
+    else groups.push({ name, number, policy: {}, replicas, ...pickOverrides(group), shards });
+  }
+  return { groups, omitted };
+}
+
+/** A group as a keyspace with one shard. Its number is the group's ID. @throws `NOT_FOUND` */
+export function groupAsKeyspace(
+  ports: AdminPorts,
+  { name, number }: Registration,
+  work: string,
+): KeyspaceEntry {
+  const group = findGroup(ports, name);
+  if (group === undefined || group.id !== (number ?? group.id)) {
+    const message = `the consensus group ${groupOf(name)} does not exist, or was removed during the ${work}`;
+    throw new RaftKVError("NOT_FOUND", message, { group: groupOf(name) });
+  }
+  const { id, token, replicas } = group;
+  const unchanging = { changedAt: 0, changedBy: null, lock: null, statistics: null };
+  const shard = { name: group.name, start: 0, end: HASH_END, group: id, token, ...unchanging };
+  const settings = { replicas, isKept: true };
+  return { name, number: id, policy: AUTOMATIC_POLICY, settings, token, shards: [shard] };
+}
+
+/**
+ * Checks that groups can be restored, and returns those that exist. Changes nothing.
+ *
+ * @throws `MODULE_NOT_BOUND`, `UPGRADE_REQUIRED`, `RESTORE_CONFLICT`
+ */
+export async function inspectGroups(
+  ports: AdminPorts,
+  wanted: readonly KeyspaceDescription[],
+): Promise<TargetKeyspace[]> {
+  if (wanted.length === 0) return [];
+  await syncFleet(ports);
+  const older = olderNodes(ports);
+  if (older.length > 0) {
+    const message = `consensus groups cannot be restored while these nodes run an older raft-kv: ${older.join(", ")}. Upgrade them, or restore only the keyspaces`;
+    throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
+  }
+  return wanted.flatMap((saved) => {
+    const { name } = saved;
+    const details = { group: groupOf(name), outcome: "not applied" } as const;
+    checkOverrides(saved);
+    if (!ports.isBound(name)) {
+      const message = `no node has the module of the consensus group ${details.group}: start the application that calls bindGroupModule or addConsensusGroup with it, or restore only the keyspaces`;
+      throw new RaftKVError("MODULE_NOT_BOUND", message, details);
+    }
+    const group = findGroup(ports, name);
+    if (group === undefined) return [];
+    if (isNativeGroup(group)) return [{ name, number: group.id, needsCheck: true, canHold: true }];
+    const message = `raft-kv 0.1.0 added the consensus group ${group.name}, so its state cannot be replaced: remove the group, bind its module, and restore again`;
+    throw new RaftKVError("RESTORE_CONFLICT", message, details);
+  });
+}
+
+/** Adds the groups that are missing, with their saved settings, and returns all. */
+export async function addGroups(
+  ports: AdminPorts,
+  wanted: readonly KeyspaceDescription[],
+): Promise<TargetKeyspace[]> {
+  await inspectGroups(ports, wanted);
+  for (const saved of wanted) {
+    if (findGroup(ports, saved.name) !== undefined) continue;
+    await ports.addGroup(groupOf(saved.name), saved).catch((error: unknown) => {
+      // The application may be starting at the same time.
+      if (!(error instanceof RaftKVError) || error.code !== "ALREADY_ADDED") throw error;
+      if (findGroup(ports, saved.name) === undefined) throw error;
+    });
+  }
+  return inspectGroups(ports, wanted);
+}
+
+function findGroup(ports: AdminPorts, savedName: string): FleetGroup | undefined {
+  const group = ports.fleet().groups.get(groupOf(savedName));
+  return group !== undefined && isCurrent(group) ? group : undefined;
+}
+
+function isCurrent(group: FleetGroup): boolean {
+  return group.state === "active" && isApplicationGroup(group);
+}

@@ -1,0 +1,106 @@
+/** Routes the reads and writes of commands' idempotency keys to the shards that own them. */
+
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS } from "../../base/limits.ts";
+import type { DirectoryShard, KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { routedShards } from "../../cluster/groups/availability.ts";
+import type { CommandId } from "../../shard/protocol/command-id.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
+import { isSavedGroup } from "../backup-file/group-names.ts";
+import type { IdPage, IdQuery, IdStore } from "../backup-file/id-store.ts";
+import type { Registration } from "../backup-file/ports.ts";
+import { findRegistered } from "../lookup.ts";
+import type { AdminPorts } from "../ports.ts";
+import { historyOf, leaderOf } from "./leaders.ts";
+
+/** Follows splits, merges and failovers, for a bounded time per call. */
+export class ClusterIdStore implements IdStore {
+  private readonly ports: AdminPorts;
+  private readonly signal: AbortSignal | undefined;
+
+  constructor(ports: AdminPorts, signal?: AbortSignal) {
+    this.ports = ports;
+    this.signal = signal;
+  }
+
+  list(keyspace: Registration, query: IdQuery): Promise<IdPage> {
+    const { ports } = this;
+    const { start, resume, upTo = Number.MAX_SAFE_INTEGER } = query;
+    return this.retry(keyspace, "backup", async (entry) => {
+      const shard = ownerOf(entry, start);
+      const { group } = shard;
+      const end = Math.min(query.end, shard.end);
+      const after = query.after?.history === historyOf(ports, entry) ? query.after.version : 0;
+      // Another shard numbers its segments differently, so the range starts over.
+      const segment = resume?.group === group && resume.end === end ? resume.segment : 0;
+      const wanted = { group, start, end, after, upTo, segment };
+      const page = await ports.shardIds.list(await this.leaderOf(shard), wanted);
+      if (page.start > start || page.end < end) throw moving(keyspace);
+      const { ids } = page;
+      if (page.next !== 0)
+        return { ids, next: { ...query, resume: { group, end, segment: page.next } } };
+      return { ids, next: end < query.end ? { ...query, start: end, resume: undefined } : null };
+    });
+  }
+
+  write(keyspace: Registration, ids: readonly CommandId[]): Promise<void> {
+    const { ports } = this;
+    let left = ids;
+    return this.retry(keyspace, "restore", async (entry) => {
+      let hashed = left.map((id) => {
+        const hash = isSavedGroup(entry.name) ? 0 : ports.hashOf(entry.number, id[0])?.hash;
+        if (hash === undefined) throw moving(keyspace);
+        return { id, hash };
+      });
+      const write = async (shard: DirectoryShard) => {
+        const own = hashed.filter(({ hash }) => contains(shard, hash)).map(({ id }) => id);
+        if (own.length === 0) return;
+        const owned = await ports.shardIds.write(await this.leaderOf(shard), shard.group, own);
+        hashed = hashed.filter(({ hash }) => !contains(shard, hash) || !contains(owned, hash));
+        left = hashed.map(({ id }) => id);
+      };
+      for (const shard of routedShards(entry)) await write(shard);
+      if (left.length > 0) throw moving(keyspace);
+    });
+  }
+
+  private async leaderOf(shard: DirectoryShard): Promise<number> {
+    const leader = await leaderOf(this.ports, shard);
+    if (leader !== 0) return leader;
+    throw new RaftKVError("NO_LEADER", `${shard.name} has no leader`, { shard: shard.name });
+  }
+
+  private async retry<T>(
+    keyspace: Registration,
+    work: "backup" | "restore",
+    attempt: (entry: KeyspaceEntry) => Promise<T>,
+  ): Promise<T> {
+    for (const deadline = new Deadline(BACKUP_OWNER_WAIT_MS); ; ) {
+      this.signal?.throwIfAborted();
+      this.ports.checkFollows();
+      try {
+        return await attempt(findRegistered(this.ports, keyspace, work));
+      } catch (error) {
+        if (!(error instanceof RaftKVError) || error.action !== "retry" || deadline.isOver())
+          throw error;
+      }
+      await pause(BACKUP_OWNER_POLL_MS);
+    }
+  }
+}
+
+function ownerOf(keyspace: KeyspaceEntry, hash: number): DirectoryShard {
+  const shard = routedShards(keyspace).find((it) => contains(it, hash));
+  if (shard === undefined) throw moving(keyspace);
+  return shard;
+}
+
+function contains({ start, end }: HashRange, hash: number): boolean {
+  return start <= hash && hash < end;
+}
+
+function moving({ name }: Registration): RaftKVError {
+  const message = `keys of ${name} are moving between shards; try again later`;
+  return new RaftKVError("NO_LEADER", message, { keyspace: name });
+}

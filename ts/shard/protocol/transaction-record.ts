@@ -1,0 +1,14 @@
+/** The stored form of a transaction's idempotency key. */
+import type { Key } from "../../base/codec/key.ts";
+
+/** The keyspace is created by the first transaction with an `id`. */
+export const TRANSACTION_IDS_KEYSPACE = "raft-kv.transaction-ids";
+
+/** A committed transaction. */
+export interface TransactionRecord {
+  /** Identifies an atomic operation's calls. Empty for an interactive transaction. */
+  readonly checksum: string;
+  readonly result: unknown;
+  /** The keys that it wrote, by which a restore knows whether it undid them. 0.4.0 omits this. */
+  readonly written?: readonly (readonly [keyspace: string, key: Key])[];
+}
