@@ -21,6 +21,7 @@ import { listing, orderedFilling, snapshotEntries } from "./workloads/listing.ts
 import { manyKeys } from "./workloads/many-keys.ts";
 import { outage } from "./workloads/outage.ts";
 import { overload } from "./workloads/overload.ts";
+import { pointUploads } from "./workloads/point-uploads.ts";
 import { prefixes } from "./workloads/prefixes.ts";
 import {
   queue,
@@ -68,7 +69,7 @@ export const WORKLOADS: readonly Workload[] = [
   ],
   ...[cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, restores, importing, idle, idleMembers, idleQueues],
-  ...[transactions, sellOut, setMany, restorePoints],
+  ...[transactions, sellOut, setMany, restorePoints, pointUploads],
 ];
 
 /** Selects workloads by name, in suite order. Throws on an unknown name. */

@@ -8,6 +8,7 @@ import type { RestorePoint } from "../../../../ts/admin/backup-file/points/catal
 import { type PointManifest, readPoint } from "../../../../ts/admin/backup-file/points/manifest.ts";
 import { type PointOptions, writePoint } from "../../../../ts/admin/backup-file/points/write.ts";
 import { DirectoryStorage } from "../../../../ts/admin/backup-file/storage/directory.ts";
+import { openStorage } from "../../../../ts/admin/backup-file/storage/open.ts";
 import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
 import { Reader } from "../../../../ts/base/codec/index.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
@@ -72,8 +73,9 @@ export async function addCheckedPoint(
   return point;
 }
 
-export function manifestOf({ location, number }: RestorePoint): Promise<PointManifest> {
-  return readPoint(new DirectoryStorage(location), "", number, undefined);
+export async function manifestOf({ location, number }: RestorePoint): Promise<PointManifest> {
+  const storage = await openStorage(location);
+  return readPoint(storage, "", number, undefined).finally(() => storage.close());
 }
 
 /** The names of the data files in a point's cluster folder. */

@@ -7,6 +7,8 @@ import { filesOf, ignoreDamage, type Layer, type PointManifest } from "./manifes
 export const LAYERS_MAX = 16;
 /** A keyspace that changes is copied in full after this many points, so old values do expire. */
 export const FULL_COPY_POINTS = 1_440;
+/** Layers whose sizes differ by more than this factor are not compacted together. */
+const SIZE_RATIO = 2;
 /** What a point reads back on average, unless that would take more than `FULL_COPY_POINTS`. */
 const SCRUB_BYTES = 256 * 1024;
 const SCRUB_FILES = 8;
@@ -15,20 +17,20 @@ const SCRUB_FILES = 8;
  * Returns the layers that stay. The next one holds all changes since the last of them, so the
  * shards do the compaction, and no layer has to be downloaded.
  *
- * Layers are added until there are too many. Then the lowest one that is no larger than all above
- * it is replaced, with those. Sizes thus grow geometrically, and a change is rewritten a
- * logarithmic number of times.
+ * Layers are added until there are too many. Then the top ones are replaced, down to one that is much
+ * larger than each above it. A change is thus rewritten about three times before the next full copy.
  */
 export function keptLayers(layers: readonly Layer[], number: number): readonly Layer[] {
-  const [bottom] = layers;
-  if (bottom === undefined || layers.length === 1) return layers;
-  if (number - bottom.point >= FULL_COPY_POINTS) return [];
-  const outgrown = layers.findIndex(
-    ({ bytes }, at) => bytes <= layers.slice(at + 1).reduce((sum, it) => sum + it.bytes, 0),
-  );
-  if (outgrown === 0) return [];
+  const [bottom, ...upper] = layers;
+  if (bottom === undefined || upper.length === 0) return layers;
+  const isOutgrown = upper.reduce((sum, { bytes }) => sum + bytes, 0) >= bottom.bytes;
+  if (isOutgrown || number - bottom.point >= FULL_COPY_POINTS) return [];
   if (layers.length < LAYERS_MAX) return layers;
-  return layers.slice(0, outgrown === -1 ? LAYERS_MAX - 2 : outgrown);
+  const kept = upper.findLastIndex(({ bytes }, at) => {
+    const above = upper.slice(at + 1);
+    return above.length > 0 && above.every((it) => bytes > SIZE_RATIO * it.bytes);
+  });
+  return [bottom, ...upper.slice(0, kept + 1)];
 }
 
 /**

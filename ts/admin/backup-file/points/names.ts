@@ -3,7 +3,7 @@
  *
  * - `points/NUMBER.json`: the manifest. Only one writer can create it.
  * - `points/NUMBER-….summary`: an empty object whose name saves a listing from reading the manifest.
- * - `points/NUMBER.oldest`: an empty object that expires all lower numbers.
+ * - `points/oldest-NUMBER`: an empty object that expires all lower numbers.
  * - `data/NUMBER-ATTEMPT-N.entries`: a file that an attempt at that point wrote.
  */
 
@@ -27,6 +27,7 @@ export interface PointSummary {
 /** The start of the name of every cluster's folder. */
 export const CLUSTER_PREFIX = "cluster-";
 export const POINTS_PREFIX = "points/";
+export const OLDEST_PREFIX = "points/oldest-";
 
 const padded = (number: number) => String(number).padStart(10, "0");
 
@@ -43,11 +44,11 @@ export function parseManifestName(name: string): number | undefined {
 }
 
 export function oldestName(number: number): string {
-  return `${POINTS_PREFIX}${padded(number)}.oldest`;
+  return `${OLDEST_PREFIX}${padded(number)}`;
 }
 
 export function parseOldestName(name: string): number | undefined {
-  return numberIn(/^points\/(\d{10})\.oldest$/, name);
+  return numberIn(/^points\/oldest-(\d{10})$/, name);
 }
 
 export function summaryName(point: PointSummary): string {

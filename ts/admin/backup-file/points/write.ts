@@ -31,7 +31,7 @@ import {
   type PointManifest,
   serializePoint,
 } from "./manifest.ts";
-import { dataName, manifestName, POINTS_PREFIX, summaryName } from "./names.ts";
+import { dataName, manifestName, OLDEST_PREFIX, summaryName } from "./names.ts";
 
 /** Options of `writePoint`. */
 export interface PointOptions extends Pick<BackupOptions, "onProgress" | "signal"> {
@@ -289,7 +289,7 @@ class PointWriter {
       });
     const isOwn = isNew || (await catalog.read(number)).attempt === manifest.attempt;
     // After a long pause, the number may have been used and expired.
-    const { oldest } = await Catalog.of(storage, clusterId, signal, POINTS_PREFIX);
+    const { oldest } = await Catalog.of(storage, clusterId, signal, OLDEST_PREFIX);
     if (!isOwn) this.unpublished = files;
     if (!isOwn || number < oldest) throw failed(`another writer has added point ${number} first`);
     // The summary only speeds up listings.

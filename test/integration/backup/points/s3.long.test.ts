@@ -1,0 +1,44 @@
+/** A series of restore points on a real S3 server. */
+import { expect, test } from "vitest";
+import { LAYERS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
+import { listPoints } from "../../../../ts/admin/backup-file/points/catalog.ts";
+import { expirePoints } from "../../../../ts/admin/backup-file/points/expire.ts";
+import { filesOf } from "../../../../ts/admin/backup-file/points/manifest.ts";
+import { openStore } from "../../../../ts/index.ts";
+import { range } from "../../node/listing/support.ts";
+import { expectCode } from "../../node/support/errors.ts";
+import { openNode } from "../../node/support/nodes.ts";
+import { useMinio } from "../support/s3.ts";
+import { namesIn, storageAt } from "../support/storage-contract.ts";
+import { addCheckedPoint, addPoint, manifestOf, presentContent } from "./support.ts";
+
+const minio = useMinio();
+
+test("points are merged, fenced, expired and repaired in object storage", async () => {
+  const storage = await storageAt(`s3://${await minio().newBucket()}/points`);
+  const node = await openNode();
+  const store = await openStore({ kv: node.kv });
+  await Promise.all(range(0, 2_000).map((key) => store.set(key, "x".repeat(3_000))));
+  for (let round = 0; round < LAYERS_MAX - 1; round++) {
+    await Promise.all([store.delete(round), store.set(round + 1, round)]);
+    await addPoint(node, storage);
+  }
+  await store.set("last", 1);
+  const beforeCommit = async () => void (await addCheckedPoint(node, storage));
+  await expectCode(() => addPoint(node, storage, { beforeCommit }), "BACKUP_FAILED");
+  const newest = (await listPoints(storage))[LAYERS_MAX - 1]!;
+  const expiry = { clusterId: newest.clusterId, keepMs: 1, now: Date.now() };
+  expect(await expirePoints(storage, expiry)).toBe(LAYERS_MAX - 1);
+  const own = await storageAt(newest.location);
+  const files = (await manifestOf(newest)).keyspaces.flatMap(filesOf).map(({ file }) => file);
+  expect(files).toHaveLength(LAYERS_MAX);
+  expect((await namesIn(own)).filter((name) => name.startsWith("data/"))).toEqual(files);
+
+  const other = await openNode();
+  await other.fleet.admin.restore(storage.location);
+  expect(await presentContent(other)).toEqual(await presentContent(node));
+  await own.remove([files[3]!]);
+  const restore = () => other.fleet.admin.restore(storage.location);
+  expect((await expectCode(restore, "BACKUP_DAMAGED")).message).toContain(files[3]);
+  expect(await addCheckedPoint(node, storage)).toMatchObject({ isFull: false });
+});
