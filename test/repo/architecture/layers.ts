@@ -99,6 +99,7 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
 
 /** The siblings that a component's subfolder may import. An unlisted one may import none. */
 export const SIBLINGS: Readonly<Record<string, readonly string[]>> = {
+  "admin/backup-file/points": ["storage"],
   "admin/http": ["queues", "indexes"],
   "cluster/health": ["reconfiguration"],
   "cluster/membership": ["groups"],
