@@ -152,11 +152,12 @@ abstract class TransactionRun {
     const { idKey } = this;
     if (idKey === undefined) return { keys };
     const recordIds = () => {
-      const written = keys
-        .filter(
-          ({ read, operations }) => read?.isWrite || operations.some(([isCommand]) => isCommand),
-        )
-        .map(({ keyspace, key }) => [keyspace.name, key] as const);
+      const changed = keys.filter(
+        ({ read, operations }) => read?.isWrite || operations.some(([isCommand]) => isCommand),
+      );
+      const written = (changed.length > 0 ? changed : keys).map(
+        ({ keyspace, key }) => [keyspace.name, key] as const,
+      );
       const record: TransactionRecord = { checksum: this.checksum(), result: result(), written };
       idKey.operations = [[true, encodeValue(record)]];
     };

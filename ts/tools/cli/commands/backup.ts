@@ -17,7 +17,7 @@ import { interruptible } from "../signals.ts";
 
 export const KEYSPACES = {
   type: "string",
-  help: "A,B: only these keyspaces (default all)",
+  help: "A,group:B: only these keyspaces and groups (default all)",
   isList: true,
 } as const;
 export const NO_KEYSPACE = "--keyspaces names no keyspace: omit it to select all";
@@ -38,7 +38,7 @@ export const backup: CliCommand = {
     "Writes an online backup of all keyspaces to a new directory. Each shard is captured " +
     "at one point in time and includes every write acknowledged before the backup began. " +
     "Different shards are captured at different times, but no transaction is captured in part. " +
-    "Application consensus groups are not included. The backup appears in DIR only when it is complete.\n\n" +
+    "Consensus groups are included, as group:NAME. The backup appears in DIR only when it is complete.\n\n" +
     "DIR can be s3://BUCKET/PREFIX, also for restore. That needs the packages @aws-sdk/client-s3 " +
     "and @aws-sdk/lib-storage, and uses the AWS_* variables, such as AWS_ENDPOINT_URL.\n\n" +
     "--status verifies every byte of the backup in DIR and lists its contents. It needs no cluster.",
@@ -122,11 +122,16 @@ function show(screen: Screen, directory: string, view: BackupView, isChecked: bo
     screen.paint(what, "green"),
     `: ${pluralize(view.keys, "key")}, ${bytes(view.bytes)} of cluster ${view.clusterName}`,
   );
+  const ids = view.keyspaces.flatMap(({ ids = [] }) => ids).reduce((sum, it) => sum + it.count, 0);
+  if (ids > 0) screen.line(`with ${pluralize(ids, "idempotency key")} of commands`);
   screen.line(screen.paint(`started ${view.startedAt}, finished ${view.finishedAt}`, "dim"));
   showLost(screen, view);
 }
 
-export function showLost(screen: Screen, { keyspaces }: BackupView): void {
+/** Warns of the groups and shards that a backup lacks. */
+export function showLost(screen: Screen, { keyspaces, omitted = [] }: BackupView): void {
+  for (const { name, reason } of omitted)
+    screen.line(screen.paint(`${name} is not in the backup: ${reason}`, "yellow"));
   for (const { shard, keys, at, lost } of keyspaces.flatMap(({ ranges }) => ranges)) {
     const what = keys === 0 ? "none of its keys" : `${pluralize(keys, "key")} of it as of ${at}`;
     if (lost) screen.line(screen.paint(`${shard} was lost: the backup has ${what}`, "yellow"));
