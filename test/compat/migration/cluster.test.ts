@@ -122,6 +122,11 @@ describe.each([
     const format = Number(readFileSync(join(sample, "node-2", "format"), "utf8"));
     expect(format).toBeGreaterThanOrEqual(7);
 
+    // A backup has the group, or names it.
+    const saved = await third.fleet.admin.backup(join(scratchDirectory(), "backup"));
+    const listed = release === "0.1.0" ? saved.omitted : saved.keyspaces;
+    expect(listed?.map(({ name }) => name)).toContain("group:sum");
+
     // From here on, every quorum includes the node that returned last.
     await first.close();
     await checkKeyspaces(third);

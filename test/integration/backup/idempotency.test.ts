@@ -2,14 +2,21 @@
 import { readdirSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
+import { ClusterSource } from "../../../ts/admin/backup/source.ts";
+import { expirePoints } from "../../../ts/admin/backup-file/points/expire.ts";
+import { writePoint } from "../../../ts/admin/backup-file/points/write.ts";
 import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { openStorage } from "../../../ts/admin/backup-file/storage/open.ts";
 import type { RestoreOptions } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { remoteOf } from "../admin/support/requests.ts";
 import { range } from "../node/listing/support.ts";
+import { lifecycleOf } from "../node/support/internals.ts";
 import { adderModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
+import { sumModule } from "../node/support/placement.ts";
+import { sleep } from "../node/support/waiting.ts";
 
 type Form = "command" | "atomic" | "transaction";
 
@@ -147,6 +154,63 @@ it.each([{ exact: true }, { overwrite: true }])(
     await expect.poll(() => queue.counts()).toMatchObject({ waiting: 3 });
   },
 );
+
+it("runs a transaction again that wrote nothing because of the mistake", async () => {
+  const { node, usage, save, restore } = await openLedger("transaction");
+  await usage.command("a", 1);
+  const directory = await save();
+  await usage.clear();
+  const double = () =>
+    node.kv.transaction(
+      async (tx) => {
+        const sum = await tx.query(usage, "a", null);
+        return sum === undefined ? "missing" : tx.command(usage, "a", sum);
+      },
+      { id: "double" },
+    );
+  expect(await double()).toBe("missing");
+  await restore(directory);
+  expect([await double(), await double()]).toEqual([2, 2]);
+});
+
+it("carries IDs and groups through a series of restore points", async () => {
+  const { node, feed, applies, restore } = await openLedger("command");
+  await node.fleet.addConsensusGroup("numbers", 1, { module: sumModule });
+  const location = scratchDirectory();
+  const storage = await openStorage(location);
+  const point = () => writePoint(new ClusterSource(lifecycleOf(node).adminPorts()), storage);
+  const step = async (id: string) => {
+    await feed("a", id);
+    await node.fleet.command("numbers", "add", { id });
+  };
+  await step("first");
+  const first = await point();
+  await sleep(5);
+  await step("second");
+  await point();
+  expect(await point()).toMatchObject({ uploadedBytes: 0 });
+  await restore(location, { exact: true, time: first.time });
+  await step("third");
+  const { clusterId } = await point();
+  await expirePoints(storage, { clusterId, keepMs: 1, now: Date.now() + 1_000 });
+  await storage.close();
+
+  const to = await openLedger("command");
+  await to.node.fleet.bindGroupModule("numbers", sumModule);
+  await to.restore(location);
+  for (const {
+    node: { fleet },
+    applies: appliesThere,
+  } of [{ node, applies }, to]) {
+    const applied = [];
+    for (const id of ["first", "second", "third"]) {
+      applied.push(await appliesThere("a", id));
+      await fleet.command("numbers", "add", { id });
+    }
+    expect(applied).toEqual([false, true, false]);
+    expect(await fleet.query("numbers", "get")).toBe(3);
+  }
+});
 
 it("names a damaged file of IDs before it writes anything", async () => {
   const { usage, feed, save, restore } = await openLedger("command");
