@@ -8,11 +8,11 @@ export type {
 } from "./parts/store/atomic.ts";
 export type { StoreListOptions } from "./parts/store/listing.ts";
 export { openStore, type StoreOptions } from "./parts/store/open.ts";
-export type { StoreSnapshot } from "./parts/store/snapshot.ts";
 export type { StoreTtlOptions } from "./parts/store/steps.ts";
 export type {
   Store,
   StoreListedKey,
+  StoreSnapshot,
   StoreTupleListOptions,
   StoreWriteOptions,
 } from "./parts/store/store.ts";

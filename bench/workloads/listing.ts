@@ -15,6 +15,7 @@ const MEMORY = "512 MiB";
 const FILL_TIME_RATIO_MAX = 1.43;
 const PAGE_TIME_RATIO_MAX = 1.5;
 const SNAPSHOT_RATE_RATIO_MIN = 0.8;
+const PATIENT = { timeout: 600_000 };
 
 async function withStore<T>(
   dataDir: string,
@@ -135,14 +136,18 @@ export const snapshotEntries: Workload = {
       const { node, keyspace } = store;
       const iterations = {
         ordinary: () => countEntries(keyspace),
-        snapshot: () => node.kv.snapshot([keyspace], (it) => countEntries(it.keyspace(keyspace))),
+        snapshot: () =>
+          node.kv.snapshot([keyspace], (it) => countEntries(it.keyspace(keyspace)), PATIENT),
       };
       log(`  ${keys} keys: ${(await fill(store, keys)).toFixed(1)} s`);
       const rates = { ordinary: [] as number[], snapshot: [] as number[] };
       const kinds = ["snapshot", "ordinary"] as const;
       for (let round = 0; round < Math.min(rounds, 4); round++) {
-        for (const kind of round % 2 === 0 ? kinds : kinds.toReversed())
-          rates[kind].push(await entryRate(keys, iterations[kind]));
+        for (const kind of round % 2 === 0 ? kinds : kinds.toReversed()) {
+          const rate = await entryRate(keys, iterations[kind]);
+          log(`  ${kind}: ${Math.round(rate)} entries/s`);
+          rates[kind].push(rate);
+        }
       }
       const ratios = rates.snapshot.map((rate, at) => rate / (rates.ordinary[at] as number));
       const measures: Measure[] = [

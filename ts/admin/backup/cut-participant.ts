@@ -78,6 +78,8 @@ export class CutParticipant {
   private readonly context: ParticipantContext;
   private readonly node: number;
   private readonly pauses = new Map<string, NodePause>();
+  /** The cuts whose pause has yet to begin. One that is released meanwhile must not begin it. */
+  private readonly starting = new Set<string>();
   private readonly steps: Steps = {
     pause: (cut, groups, purpose) => this.pause(cut, groups, purpose),
     pin: async (cut, ranges) => {
@@ -139,9 +141,7 @@ export class CutParticipant {
     groups: readonly number[],
     purpose: Purpose,
   ): Promise<PausedShard[]> {
-    // This also wakes idle shards, before any transaction has to wait for that.
-    await this.confirmLeadership(groups);
-    const times = new Map(purpose.startsWith("snapshot") ? await this.timesOf(groups) : []);
+    const times = await this.prepare(cut, groups, purpose);
     const holds = new Map(groups.map((group) => [group, this.hold(group, purpose)]));
     const timer = setTimeout(() => this.resume(cut), CUT_PAUSE_MS).unref();
     const pause: NodePause = { purpose, holds, times, timer, shards: [] };
@@ -158,6 +158,20 @@ export class CutParticipant {
     return [...pause.shards];
   }
 
+  /** Does the waiting that needs no pause. Returns the shards' times if it is for a snapshot. */
+  private async prepare(cut: string, groups: readonly number[], purpose: Purpose) {
+    this.starting.add(cut);
+    try {
+      // This also wakes idle shards, before any transaction has to wait for that.
+      await this.confirmLeadership(groups);
+      const times = new Map(purpose.startsWith("snapshot") ? await this.timesOf(groups) : []);
+      if (!this.starting.has(cut)) throw interrupted();
+      return times;
+    } finally {
+      this.starting.delete(cut);
+    }
+  }
+
   private async confirm(cut: string): Promise<void> {
     const { holds, shards } = this.pauseOf(cut);
     await this.confirmLeadership([...holds.keys()]);
@@ -170,6 +184,7 @@ export class CutParticipant {
   }
 
   private resume(cut: string): void {
+    this.starting.delete(cut);
     const pause = this.pauses.get(cut);
     if (pause === undefined) return;
     this.pauses.delete(cut);

@@ -24,7 +24,6 @@ import { closedError, StoreLifecycle } from "./lifecycle.ts";
 import type { StoreListing, StoreListOptions } from "./listing.ts";
 import { allWritten, listOf } from "./many.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
-import { readsOf, type StoreSnapshot } from "./snapshot.ts";
 import { StoreIndex } from "./store-index.ts";
 import { StoreTransaction } from "./transaction.ts";
 import { type StoreWatch, watchUntilClosed } from "./watch.ts";
@@ -43,6 +42,22 @@ export interface StoreTupleListOptions extends ListOptions {
 /** The keys of a listing with these options. */
 export type StoreListedKey<Options> = Options extends StoreTupleListOptions ? readonly Key[] : Key;
 
+/**
+ * The methods of a {@link Store} that read, as of a snapshot. Once its callback has ended, they
+ * reject with `SNAPSHOT_EXPIRED`.
+ */
+export type StoreSnapshot<Value = unknown> = Pick<Store<Value>, (typeof READ_METHODS)[number]>;
+
+const READ_METHODS = [
+  "get",
+  "getMany",
+  "ttl",
+  "list",
+  "entries",
+  "count",
+  "keys",
+  "index",
+] as const;
 const WRITE_OPTIONS: readonly (keyof StoreWriteOptions)[] = [
   "ttl",
   "id",
@@ -600,7 +615,8 @@ export class Store<Value = unknown> implements AsyncDisposable {
   private pinnedBy(view: Snapshot): StoreSnapshot<Value> {
     const [keyspace, lifecycle] = [view.pin(this.keyspace) as StoreKeyspace, new StoreLifecycle()];
     const listing = this.listing.on(keyspace, lifecycle);
-    return readsOf(new Store<Value>(this.functions, keyspace, lifecycle, listing));
+    const store = new Store<Value>(this.functions, keyspace, lifecycle, listing);
+    return Object.fromEntries(READ_METHODS.map((name) => [name, store[name].bind(store)])) as never;
   }
 
   private write<T>(key: Key, command: StoreCommand, options?: StoreWriteOptions): Promise<T> {

@@ -1,0 +1,56 @@
+/** Pins and pauses do not outlast the processes that asked for them. */
+import { expect, it, vi } from "vitest";
+import { SNAPSHOT_CALL } from "../../../../ts/calls/read/snapshot-reads.ts";
+import { openStore } from "../../../../ts/index.ts";
+import { newClient, startMembers } from "../../clients/members.ts";
+import { expectCode } from "../support/errors.ts";
+import { coreOf, gatewayCoreOf, lifecycleOf } from "../support/internals.ts";
+import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
+import { eventually } from "../support/waiting.ts";
+
+vi.mock("../../../../ts/calls/read/snapshot-reads.ts", async (original) => ({
+  ...(await original<object>()),
+  SNAPSHOT_IDLE_MS_MAX: 1_500,
+}));
+
+it("a waiting callback renews its pins, and those of a silent client expire", async () => {
+  const { member, seeds } = await startMembers(1);
+  const client = await newClient(seeds);
+  const { cuts, nodeId } = coreOf(member);
+  const renew = vi.spyOn(cuts.pins, "renew");
+  await client.kv.snapshot(["counts"], () =>
+    eventually("a renewal", () => renew.mock.calls.length > 0),
+  );
+  await eventually("the release", () => cuts.pins.size === 0);
+  const { name, number } = lifecycleOf(member).keyspaces().get("counts");
+  const open = { type: SNAPSHOT_CALL.open, keyspaces: [{ name, number }] };
+  const cut = await gatewayCoreOf(client).calls.call(nodeId, open, 30_000);
+  expect(cut).toMatchObject({ nodes: [nodeId] });
+  await eventually("the lease to expire", () => cuts.pins.size === 0);
+});
+
+it("a cut that is released while it waits for its shards never pauses them", async () => {
+  const node = await openNode();
+  await openStore({ kv: node.kv, policy: { maxShards: 1 } });
+  const core = coreOf(node);
+  const groups = [core.group("store_0")!.id];
+  const pausing = core.cuts.run(core.nodeId, "pause", "cut", groups, "snapshot");
+  void core.cuts.run(core.nodeId, "release", "cut");
+  await expectCode(() => pausing, "NO_LEADER");
+});
+
+it("every process of a shared node takes snapshots", async () => {
+  const dataDir = scratchDirectory();
+  for (const n of [1, 2]) {
+    const { fleet, kv } = newNode({ dataDir, shared: true });
+    await fleet.activate("zone");
+    await kv.init();
+    const store = await openStore({ kv, ordered: true });
+    await store.set(n, n);
+    const read = await store.snapshot(async (view) => {
+      await store.set(-n, n);
+      return [await view.count(), await view.get(n), await view.get(-n)];
+    });
+    expect(read).toEqual([2 * n - 1, n, undefined]);
+  }
+});
