@@ -54,7 +54,10 @@ export async function restoreOpened(
     );
     const pairs = saved.map((keyspace) => {
       const into = registered.find(({ name }) => name === (options.as ?? keyspace.name));
-      const sides = new KeyspaceSides(backup, keyspace, target.source, options, into?.now);
+      // Overwriting a queue discards its newer keys, which a dry run must count.
+      const own =
+        dryRun && options.overwrite && into?.needsMarks ? { ...options, exact: true } : options;
+      const sides = new KeyspaceSides(backup, keyspace, target.source, own, into?.now);
       return { sides, into };
     });
     const restores = pairs.map(({ sides, into }) => new KeyspaceRestore(sides, target, into));
