@@ -127,9 +127,14 @@ async function saveRange(
   signal: AbortSignal | undefined,
 ): Promise<number> {
   const { restarts } = file;
-  for (let attempt = 1; file.restarts === restarts; attempt++) {
+  for (let attempt = 1; ; attempt++) {
     signal?.throwIfAborted();
     const opened = await source.open(keyspace, from);
+    // Only after reopening the interrupted range, so that an error names it and not the first one.
+    if (file.restarts > restarts) {
+      await source.close(opened.reading).catch(() => undefined);
+      return 0;
+    }
     const range = opened.overlaps ? { ...opened, end: Math.min(opened.end, end) } : opened;
     try {
       const before = file.count;
@@ -146,7 +151,6 @@ async function saveRange(
     }
     await sleep(BACKUP_OWNER_POLL_MS);
   }
-  return 0;
 }
 
 /** Reads an open scan to its end. */
