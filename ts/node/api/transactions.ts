@@ -11,6 +11,7 @@ import { tooManyBytes } from "../../calls/transactions/plan.ts";
 import {
   AtomicRun,
   type CallbackRun,
+  type FailedCheck,
   type TransactionCall,
   type TransactionPorts,
   type TransactionSettings,
@@ -75,8 +76,6 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
   private bytes = 0;
   /** The first invalid call. It is reported by `commit`, so that a chain fails in one place. */
   private invalid: { readonly error: unknown } | undefined;
-  /** @internal Set by a part whose commits resolve to a `FailedCheck` after such a failure. */
-  isFailedCheck: ((message: string) => boolean) | undefined;
   /** @internal Cleared for a part's background work, which the application's writes may overtake. */
   keepsCallOrder = true;
 
@@ -128,10 +127,18 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
    * @throws `TRANSACTION_TOO_LARGE`, `UPGRADE_REQUIRED`, `INVALID_ID`, or as `RaftKV.command`.
    */
   commit(options?: TransactionOptions): Promise<Results> {
+    return this.commitWithChecks(options, undefined) as Promise<Results>;
+  }
+
+  /** @internal Like `commit`, but a failure that `isFailedCheck` recognizes is a result. */
+  commitWithChecks(
+    options: TransactionOptions | undefined,
+    isFailedCheck: TransactionSettings["isFailedCheck"],
+  ): Promise<Results | FailedCheck> {
     try {
       const settings = resolveTransactionOptions(options);
       if (this.invalid !== undefined) throw this.invalid.error;
-      const { host, isFailedCheck } = this;
+      const { host } = this;
       const calls = this.calls.map((call) => (typeof call === "function" ? call() : call));
       const lookups = calls
         .filter(isLate)

@@ -55,7 +55,6 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
     this.keyspace = keyspace;
     this.lifecycle = lifecycle;
     this.operation = operation;
-    operation.isFailedCheck = isFailedCheck;
   }
 
   /**
@@ -180,7 +179,9 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
    * @throws `CLOSED` after the store's `close`, and the errors of `AtomicOperation.commit`.
    */
   async commit(options?: TransactionOptions): Promise<StoreCommitResult<Results>> {
-    const outcome: unknown = await this.lifecycle.run(() => this.operation.commit(options));
+    const outcome = await this.lifecycle.run(() =>
+      this.operation.commitWithChecks(options, isFailedCheck),
+    );
     if (!(outcome instanceof FailedCheck)) return { ok: true, results: outcome as Results };
     return Object.defineProperty({ ok: false } as const, "step", { value: outcome.step });
   }
