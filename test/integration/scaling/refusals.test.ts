@@ -129,7 +129,7 @@ async function inWaves(call: (caller: number) => Promise<unknown>): Promise<obje
 }
 
 const HALF = (WAVES * CALLERS) / 2;
-/** The first refusal on a hot key cannot be foreseen, so one batch is repeated. */
+/** A small batch does not expect the first refusal on a hot key, so it is repeated. */
 const ONE_REPEAT = { repeats: 1, repeatsEach: 1 };
 
 const SHOPS = [

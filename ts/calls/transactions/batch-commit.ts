@@ -292,9 +292,17 @@ export class BatchCommit implements Commit {
   /** Commits the batch, prepared for the refusals that are forecast, and settles all members. */
   async run(committer: Committer, limit: TimeLimit, reservation?: Reservation): Promise<void> {
     this.listsMembers ||= committer.canRefuseMembers;
-    const forecast = committer.forecast.groupsFor(this.keys);
-    if (forecast.size === 0 || !this.isShared || !this.listsMembers || !reservation?.isHeld)
+    if (!this.isShared || !this.listsMembers || !reservation?.isHeld)
       return this.attempt(committer, limit, reservation);
+    const forecast = committer.forecast.groupsFor(this.keys);
+    if (forecast.size === 0) {
+      const { hotKeys, members } = this;
+      if (committer.forecast.isBurst(hotKeys, members.length) && !this.hasReads) {
+        const [group, other] = committer.groupsOf(hotKeys);
+        if (other === undefined) this.firstGroup = group;
+      }
+      return this.attempt(committer, limit, reservation);
+    }
     const refusing = new Set([...committer.groupsOf(this.keys)].filter((it) => forecast.has(it)));
     const batch = await this.anticipate(refusing, committer, limit, reservation);
     await batch?.attempt(committer, limit, reservation);
@@ -405,6 +413,10 @@ export class BatchCommit implements Commit {
     return !keys.some((key) => this.isHot(key)) || committer.groupsOf(keys).size === 1;
   }
 
+  private get hotKeys(): PlannedKey[] {
+    return this.keys.filter((key) => this.isHot(key));
+  }
+
   private isHot(key: PlannedKey): boolean {
     return (this.parts.get(key)?.length ?? 0) > 1;
   }
@@ -414,8 +426,7 @@ export class BatchCommit implements Commit {
   }
 
   private updateForecast(committer: Committer): void {
-    const hotKeys = this.keys.filter((key) => this.isHot(key));
-    committer.forecast.record(hotKeys, this.refusingGroups(committer));
+    committer.forecast.record(this.hotKeys, this.members.length, this.refusingGroups(committer));
   }
 
   /** Settles all members if one shard has refused them all, and returns whether it has. */
