@@ -52,6 +52,8 @@ spec:
             - name: RAFT_KV_ADMIN_READ_TOKEN # for Prometheus
               valueFrom:
                 { secretKeyRef: { name: my-service-raft-kv, key: read-token, optional: true } }
+          envFrom: # for restore points: RAFT_KV_BACKUP_TO, and AWS_* unless the pod has a role
+            - secretRef: { name: my-service-backup, optional: true }
           livenessProbe: { httpGet: { path: /livez, port: 4480, scheme: HTTPS }, periodSeconds: 10 }
           readinessProbe:
             { httpGet: { path: /readyz, port: 4480, scheme: HTTPS }, periodSeconds: 5 }

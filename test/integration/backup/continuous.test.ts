@@ -1,8 +1,9 @@
 /** The `backup` option on real nodes, with a directory as the destination. */
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import {
+  type BackupProgress,
   type NodeOptions,
   openStore,
   RaftFleet,
@@ -57,14 +58,14 @@ test("every point of running transfers has the total, through a split and the wr
   const transfer = async (turn: number) => {
     for (; isRunning; turn += 5) {
       const move = caller.kv.atomic();
-      move.command("bank", ACCOUNTS[turn % 12] as string, { add: -1 });
-      move.command("bank", ACCOUNTS[(turn + 1) % 12] as string, { add: 1 });
+      move.command("bank", ACCOUNTS[turn % 12] as string, { add: -turn });
+      move.command("bank", ACCOUNTS[(turn + 1) % 12] as string, { add: turn });
       // A transfer may fail while its shard has no leader.
       await move.commit(PATIENT).catch(() => undefined);
       await sleep(2);
     }
   };
-  const transfers = Promise.all([0, 6].map(transfer));
+  const transfers = Promise.all([1, 7].map(transfer));
   try {
     await cluster.split("bank");
     await nextPoint(caller);
@@ -89,6 +90,7 @@ test("every point of running transfers has the total, through a split and the wr
     expect(balances.reduce((sum, it) => (sum ?? 0) + (it ?? 0), 0)).toBe(12 * OPENING_BALANCE);
     states.add(balances.join());
   }
+  states.delete(ACCOUNTS.map(() => OPENING_BALANCE).join());
   expect(states.size).toBeGreaterThan(0);
 });
 
@@ -113,6 +115,37 @@ test("a new cluster with the same option restores the old one's data, and expire
     return (await RaftFleet.admin.restorePoints(backup.to)).every((point) => point.id !== id);
   });
   expect(await RaftFleet.admin.restorePoints(backup.to)).toEqual(expect.arrayContaining(before));
+});
+
+test("an unfinished restore pauses the points", async () => {
+  const backup = destination();
+  const { node, store } = await startStore({ backup });
+  await store.set("owner", "Ada");
+  const { time } = await nextPoint(node);
+  await store.set("owner", "Grace");
+  const onProgress = ({ step }: BackupProgress) => {
+    if (step === "place") throw new Error("interrupted");
+  };
+  const restore = node.fleet.admin.restore(backup.to, { time, exact: true, onProgress });
+  await expect(restore).rejects.toThrow("interrupted");
+  const heldAt = Date.now();
+  expect((await statusOf(node))?.state).toBe("restoring");
+  await sleep(1.5 * backup.every);
+  const resumedAt = Date.now();
+  await node.fleet.admin.abandonRestore();
+  await nextPoint(node);
+  const times = (await RaftFleet.admin.restorePoints(backup.to)).map((point) => point.time);
+  expect(times.filter((at) => at > heldAt && at < resumedAt)).toEqual([]);
+});
+
+test("the member of a shared node writes the points", async () => {
+  const backup = destination();
+  vi.stubEnv("RAFT_KV_BACKUP_TO", backup.to);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const options = { shared: true, dataDir: scratchDirectory(), backup: { every: "1s" } };
+  const { node, store } = await startStore(options);
+  await store.set("owner", "Ada");
+  expect(await nextPoint(node)).toMatchObject({ keys: 1, to: backup.to });
 });
 
 test("an unusable destination is reported once, and stops neither calls nor close", async () => {

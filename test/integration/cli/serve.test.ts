@@ -85,3 +85,18 @@ test.each([
     errors: expect.stringContaining(message),
   });
 });
+
+test("the backup flags override the module file, which overrides the variables", async () => {
+  const to = scratchDirectory();
+  const file = moduleFile(`export const options = { backup: { every: "1h", keep: "2d" } }`);
+  const variables = { RAFT_KV_BACKUP_TO: to, RAFT_KV_BACKUP_KEEP: "9d" };
+  const server = await serve([...file, "--backup-every", "5m"], variables);
+  const { output } = await raftKv(["status", "--json", "--connect", server.admin]);
+  expect(JSON.parse(output).restorePoints).toMatchObject({
+    to,
+    everyMs: 300_000,
+    keepMs: 172_800_000,
+  });
+  const { code, errors } = await startServer(["--backup-to", "gs://bucket"]).ended;
+  expect([code, errors]).toEqual([1, expect.stringMatching(/backup\.to .*\(INVALID_OPTION\)\n$/)]);
+});

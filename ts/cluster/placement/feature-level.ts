@@ -7,7 +7,7 @@
  * | 1 | 0.2.0 with directory format 7 | transactions and ordered keyspaces |
  * | 2 | 0.3.0 | feature levels, and jobs with values that are not JSON |
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
- * | 4 | 0.5.0 | segments of idempotency keys, levels that leave transactions off, the directory's `convert` command, a policy's `kind` |
+ * | 4 | 0.5.0 | segments of idempotency keys, levels that leave transactions off, the directory's `convert` command, a policy's `kind`, the fleet's record of restore points |
  *
  * Levels below the base level remain in stored fleet state: in logs, and for nodes that have been
  * down since an upgrade that stopped all nodes.
