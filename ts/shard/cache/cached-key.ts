@@ -6,6 +6,7 @@ import { TAG } from "../../base/codec/tags.ts";
 import { decodeValue, encodeToScratch, isPrimitive } from "../../base/codec/value.ts";
 import { copyBytes, hasBytes, Writer } from "../../base/codec/writer.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
+import { LIGHT_VALUE_BYTES_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import type { Call } from "../commands/calls.ts";
 import { AwaitedRetries } from "../commands/ordering.ts";
@@ -265,7 +266,7 @@ export class CachedKey<Owner extends EntryOwner = Shard> extends KeyWithExtras<O
       this.saveProgress().drop();
       return;
     }
-    const savepoint = this.savepoint ?? new Savepoint();
+    const savepoint = this.savepoint ?? Savepoint.take();
     if (savepoint.at !== count || !savepoint.hasValue) savepoint.save(value);
     this.chunked = null;
     this.savepoint = savepoint;
@@ -327,6 +328,13 @@ export class CachedKey<Owner extends EntryOwner = Shard> extends KeyWithExtras<O
     this.invalidate();
     this.value = undefined;
     this.holder?.weigh(this, 0);
+  }
+
+  /** Passes the savepoint of an evicted key on to another. */
+  recycle(): void {
+    if (!this.isIdle) return;
+    this.savepoint?.recycle();
+    this.savepoint = null;
   }
 
   /** Applies a committed expiry. */
@@ -447,6 +455,10 @@ const NO_BYTES = new Uint8Array(0);
 /** Values up to this size are kept both encoded and decoded, with spare bytes to grow. */
 const SMALL_BYTES_MAX: number = 16 * 1024;
 const SPARE_BYTES = 32;
+/** The savepoints of evicted keys that a process keeps for reuse. */
+const RECYCLED_SAVEPOINTS_MAX = 1024;
+
+const recycled: Savepoint[] = [];
 
 /**
  * A key's encoded state partway through a batch, restored when a later command fails. The value is
@@ -454,7 +466,8 @@ const SPARE_BYTES = 32;
  * Comparing the bytes detects unchanged objects, which then need not be written.
  *
  * A key reuses its savepoint. One allocated per command would reach V8's old generation and cost
- * more to collect than the command costs to run.
+ * more to collect than the command costs to run. A new key reuses that of an evicted one, because
+ * allocating a buffer takes longer than loading a small value.
  */
 export class Savepoint {
   /** The number of commands in the batch that the savepoint covers. */
@@ -472,6 +485,20 @@ export class Savepoint {
   private buffer: Uint8Array = NO_BYTES;
   /** The committed size if `encoded` is known to be the committed value; otherwise negative. */
   private sizeCommitted = -1;
+
+  /** Returns a savepoint without a value. */
+  static take(): Savepoint {
+    return recycled.pop() ?? new Savepoint();
+  }
+
+  /** Offers it to `take`. Its key must not use it again. */
+  recycle(): void {
+    if (this.buffer.length > LIGHT_VALUE_BYTES_MAX || recycled.length === RECYCLED_SAVEPOINTS_MAX)
+      return;
+    this.sizeCommitted = -1;
+    this.encoded = NO_BYTES;
+    recycled.push(this);
+  }
 
   /** If false, the value is in the key's `ChunkedValue` or in the engine. */
   get hasValue(): boolean {
@@ -510,7 +537,9 @@ export class Savepoint {
   }
 
   private resize(length: number): void {
-    if (length > this.buffer.length || this.buffer.length > SMALL_BYTES_MAX + SPARE_BYTES) {
+    // The cache weighs the value, not the buffer, so a recycled one must not be much larger.
+    const capacityMax = (this.hasValue ? SMALL_BYTES_MAX : 2 * length) + SPARE_BYTES;
+    if (length > this.buffer.length || this.buffer.length > capacityMax) {
       const spare = this.hasValue && length <= SMALL_BYTES_MAX ? SPARE_BYTES : 0;
       this.buffer = new Uint8Array(length + spare);
     }

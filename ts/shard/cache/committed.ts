@@ -1,6 +1,7 @@
 /** Reads and decodes committed records from the engine. */
 
 import { Reader } from "../../base/codec/reader.ts";
+import { copyBytes } from "../../base/codec/writer.ts";
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import type { ValueChunk } from "../format/entry.ts";
 import { type Alarms, readStored } from "../module/alarms.ts";
@@ -121,22 +122,26 @@ export function expiryFieldOf(record: Uint8Array | null): number {
   return record === null ? 0 : headOf(record).due;
 }
 
-/** A record's header, and a view of the whole record. */
+/** A record's header. */
 interface Head extends Pick<Committed, "version" | "size"> {
-  readonly view: DataView;
   readonly due: number;
   readonly count: number;
 }
 
-function headOf({ buffer, byteOffset, byteLength }: Uint8Array): Head {
-  const view = new DataView(buffer, byteOffset, byteLength);
-  const [version, size] = [view.getFloat64(0, true), view.getFloat64(8, true)];
-  return { view, version, size, due: view.getFloat64(16, true), count: view.getUint32(24, true) };
+// Copying a header is faster than creating a view of it.
+const headBytes = new Uint8Array(HEAD_BYTES);
+const head = new DataView(headBytes.buffer);
+
+function headOf(record: Uint8Array): Head {
+  copyBytes(record, HEAD_BYTES, headBytes, 0);
+  const [version, size] = [head.getFloat64(0, true), head.getFloat64(8, true)];
+  return { version, size, due: head.getFloat64(16, true), count: head.getUint32(24, true) };
 }
 
 function* chunksIn(record: Uint8Array): Generator<ValueChunk> {
-  const { view, count } = headOf(record);
-  const { buffer, byteOffset } = record;
+  const { count } = headOf(record);
+  const { buffer, byteOffset, byteLength } = record;
+  const view = new DataView(buffer, byteOffset, byteLength);
   let at = byteOffset + HEAD_BYTES + count * CHUNK_HEADER_BYTES;
   for (let place = HEAD_BYTES, left = count; left > 0; left--, place += CHUNK_HEADER_BYTES) {
     const length = view.getUint32(place + 8, true);

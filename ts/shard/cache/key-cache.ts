@@ -191,6 +191,7 @@ export class KeyCache implements KeyHolder {
     this.heap.delete(key);
     unlink(this.index, key);
     this.recent.delete(key);
+    key.recycle();
   }
 
   /** Runs `work` and also returns the keys that it added. */

@@ -4,6 +4,7 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { expect, it } from "vitest";
 import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
+import { MISSING } from "../../../../ts/shard/cache/committed.ts";
 import { CacheEvictor, KeyCache } from "../../../../ts/shard/cache/key-cache.ts";
 import type { Shard } from "../../../../ts/shard/protocol/entry.ts";
 
@@ -148,4 +149,35 @@ it("evicted keys can be garbage-collected", async () => {
     return dropped.filter((key) => key.deref() !== undefined).length;
   };
   await expect.poll(left).toBeLessThan(100);
+});
+
+it("a new key reuses the savepoint of an evicted one, but neither its value nor an oversized buffer", () => {
+  const { keys, add } = keysOf(1, new CacheEvictor(MEMORY));
+  const committed = (name: string, text: string) => {
+    const key = add(name);
+    key.adopt(MISSING);
+    key.set({ text }, 1);
+    key.capture();
+    const { savepoint } = key;
+    // Otherwise the value would count as unchanged, and not be written.
+    expect(savepoint!.isCommitted).toBe(false);
+    key.begin();
+    expect([key.rebuild(), key.value]).toEqual([true, { text }]);
+    return { key, savepoint, memory: savepoint!.encoded.buffer };
+  };
+  const first = committed("first", "x".repeat(500));
+  keys.drop(first.key);
+  expect(first.key.rebuild()).toBe(false);
+  const same = committed("same", "x".repeat(500));
+  expect(same.memory).toBe(first.memory);
+  keys.drop(same.key);
+  const shorter = committed("shorter", "y".repeat(400));
+  expect(shorter.memory).toBe(first.memory);
+  keys.drop(shorter.key);
+  const tiny = committed("tiny", "z");
+  expect(tiny.savepoint).toBe(first.savepoint);
+  expect(tiny.memory.byteLength).toBeLessThan(100);
+  const large = committed("large", "x".repeat(2_000));
+  keys.drop(large.key);
+  expect(committed("last", "x".repeat(2_000)).savepoint).not.toBe(large.savepoint);
 });
