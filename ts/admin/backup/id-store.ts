@@ -3,7 +3,11 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS } from "../../base/limits.ts";
-import type { DirectoryShard, KeyspaceEntry } from "../../cluster/directory/state.ts";
+import {
+  type DirectoryShard,
+  type KeyspaceEntry,
+  shardName,
+} from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import type { CommandId } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
@@ -25,23 +29,37 @@ export class ClusterIdStore implements IdStore {
   }
 
   list(keyspace: Registration, query: IdQuery): Promise<IdPage> {
-    const { ports } = this;
-    const { start, resume, upTo = Number.MAX_SAFE_INTEGER } = query;
-    return this.retry(keyspace, "backup", async (entry) => {
-      const shard = ownerOf(entry, start);
-      const { group } = shard;
-      const end = Math.min(query.end, shard.end);
-      const after = query.after?.history === historyOf(ports, entry) ? query.after.version : 0;
-      // Another shard numbers its segments differently, so the range starts over.
-      const segment = resume?.group === group && resume.end === end ? resume.segment : 0;
-      const wanted = { group, start, end, after, upTo, segment };
-      const page = await ports.shardIds.list(await this.leaderOf(shard), wanted);
-      if (page.start > start || page.end < end) throw moving(keyspace);
-      const { ids } = page;
-      if (page.next !== 0)
-        return { ids, next: { ...query, resume: { group, end, segment: page.next } } };
-      return { ids, next: end < query.end ? { ...query, start: end, resume: undefined } : null };
+    return this.retry(keyspace, "backup", (entry) => {
+      const shard = ownerOf(entry, query.start);
+      return this.listShard(entry, shard, query).catch((error: unknown) => {
+        // After a recovery, the directory may predate a split.
+        const { groups, lost } = this.ports.fleet();
+        const splitOff = groups.get(shardName(entry.name, query.start));
+        if (splitOff === undefined || splitOff.id === shard.group || lost.size === 0) throw error;
+        return this.listShard(entry, { ...shard, name: splitOff.name, group: splitOff.id }, query);
+      });
     });
+  }
+
+  private async listShard(
+    entry: KeyspaceEntry,
+    shard: DirectoryShard,
+    query: IdQuery,
+  ): Promise<IdPage> {
+    const { ports } = this;
+    const { start, upTo = Number.MAX_SAFE_INTEGER } = query;
+    const { group } = shard;
+    // Another shard numbers its segments differently, so the range starts over.
+    const resume = query.resume?.group === group ? query.resume : undefined;
+    const after = query.after?.history === historyOf(ports, entry) ? query.after.version : 0;
+    const limit = Math.min(resume?.end ?? query.end, shard.end);
+    const wanted = { group, start, end: limit, after, upTo, segment: resume?.segment ?? 0 };
+    const page = await ports.shardIds.list(await this.leaderOf(shard), wanted);
+    if (!contains(page, start)) throw moving(entry);
+    const { ids, next: segment } = page;
+    const end = Math.min(limit, page.end);
+    if (segment !== 0) return { ids, next: { ...query, resume: { group, end, segment } } };
+    return { ids, next: end < query.end ? { ...query, start: end, resume: undefined } : null };
   }
 
   write(keyspace: Registration, ids: readonly CommandId[]): Promise<void> {
