@@ -240,7 +240,7 @@ describe("verification names the damaged file:", () => {
   test("an unknown format version is not reported as damage", async () => {
     const directory = copy();
     const view = await verifyBackup(directory);
-    writeFileSync(join(directory, "backup.json"), serializeManifest({ ...view, formatVersion: 2 }));
+    writeFileSync(join(directory, "backup.json"), serializeManifest({ ...view, formatVersion: 3 }));
     const error = await expectCode(() => verifyBackup(directory), "BACKUP_FAILED");
     expect(error.action).toBe("fix");
   });

@@ -1,7 +1,7 @@
 /** After a restore, an idempotency key is known exactly if its write is in place. */
 import { readdirSync, truncateSync } from "node:fs";
 import { join } from "node:path";
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { expirePoints } from "../../../ts/admin/backup-file/points/expire.ts";
 import { writePoint } from "../../../ts/admin/backup-file/points/write.ts";
@@ -210,6 +210,19 @@ it("carries IDs and groups through a series of restore points", async () => {
     expect(applied).toEqual([false, true, false]);
     expect(await fleet.query("numbers", "get")).toBe(3);
   }
+});
+
+it("saves the ID of the first transaction, which commits as the backup begins", async () => {
+  const { feed, applies, save, restore } = await openLedger("atomic");
+  const { describe } = ClusterSource.prototype;
+  using describing = vi.spyOn(ClusterSource.prototype, "describe");
+  describing.mockImplementationOnce(async function (this: ClusterSource) {
+    const cluster = await describe.call(this);
+    await feed("a", "first");
+    return cluster;
+  });
+  await restore(await save(), { exact: true });
+  expect(await applies("a", "first")).toBe(false);
 });
 
 it("names a damaged file of IDs before it writes anything", async () => {

@@ -1,5 +1,5 @@
 /** The interface to a cluster's idempotency keys of commands. Field names are wire format. */
-import type { CommandId } from "../../shard/protocol/command-id.ts";
+import { type CommandId, unpackIds } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { ShardPosition } from "./types.ts";
 
@@ -20,7 +20,8 @@ export interface IdQuery extends HashRange {
 
 /** At most one segment's IDs, including forgotten ones. After a split or merge, some may come again. */
 export interface IdPage {
-  readonly ids: readonly CommandId[];
+  /** See `packIds`. */
+  readonly ids: Uint8Array;
   readonly next: IdQuery | null;
 }
 
@@ -39,7 +40,7 @@ export async function* idPages(
 ): AsyncGenerator<readonly CommandId[], void, undefined> {
   for (let query: IdQuery | null = first; query !== null; ) {
     const { ids, next }: IdPage = await store.list({ name, number }, query);
-    if (ids.length > 0) yield ids;
+    if (ids.length > 0) yield unpackIds(ids);
     query = next;
   }
 }

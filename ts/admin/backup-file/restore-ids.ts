@@ -5,9 +5,8 @@
 
 import { type KeyIdentity, keyIdentity, Reader, readKey } from "../../base/codec/index.ts";
 import type { Key } from "../../base/codec/key.ts";
-import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import type { CommandId } from "../../shard/protocol/command-id.ts";
+import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
 import { type EntryImage, readEntry } from "../../shard/protocol/entry-codec.ts";
 import {
   TRANSACTION_IDS_KEYSPACE,
@@ -24,7 +23,7 @@ import {
   type TargetKeyspace,
 } from "./ports.ts";
 import { tombstones } from "./prune.ts";
-import { decodeIds, isKnown, savedIds } from "./saved-ids.ts";
+import { isKnown, savedIds } from "./saved-ids.ts";
 import { scanEntries } from "./scan.ts";
 import type { RestoredIds, RestoreOptions } from "./types.ts";
 
@@ -99,9 +98,9 @@ export class IdRestore {
       const restored = await restoredAmong(keys, sides, into);
       undone.set(into.name, restored);
       const select = (entries: Uint8Array) => {
-        const ids = decodeIds(entries).filter((id) => restored.has(keyIdentity(keyOf(id))));
+        const ids = unpackIds(entries).filter((id) => restored.has(keyIdentity(keyOf(id))));
         this.counts.forgotten += ids.length;
-        return ids.length === 0 ? [] : [encodeValue(ids)];
+        return ids.length === 0 ? [] : [packIds(ids)];
       };
       this.undoneCommands.set(into, pages.flatMap(select));
     }
@@ -123,7 +122,7 @@ export class IdRestore {
       await this.store.write({ name: into.name, number: into.number }, ids);
     };
     for (const [into, pages] of this.undoneCommands)
-      for (const page of pages) await write(into, decodeIds(page));
+      for (const page of pages) await write(into, unpackIds(page));
     for (const { sides, into } of this.pairs)
       for await (const page of savedIds(sides.saved, (file) => this.backup.chunks(file))) {
         const ids = page.filter((id) => sides.isSelected(keyOf(id)));
@@ -159,7 +158,7 @@ export class IdRestore {
       for await (const ids of idPages(this.store, into, { start, end, after: position })) {
         this.options.signal?.throwIfAborted();
         const selected = ids.filter((id) => isKnown(id) && consider(keyOf(id)));
-        pages.push(encodeValue(selected.map(([key, name]) => [key, name, NO_REPLY])));
+        pages.push(packIds(selected.map(([key, name]) => [key, name, NO_REPLY])));
       }
     }
     return pages;

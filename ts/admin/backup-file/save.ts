@@ -53,16 +53,28 @@ async function save(
   const ids = cluster.servesIds && source.ids;
   const writer = await BackupWriter.create(location, signal);
   try {
-    await withCut(source, { cluster, keyspaces, lost, signal }, async (pinned) => {
+    const isSaved = await withCut(source, { cluster, keyspaces, lost, signal }, async (pinned) => {
+      // The cut may hold the cluster's first transaction with an ID, but not that ID.
+      const isCut = pinned !== source;
+      if (isCut && !hasTransactionIds(cluster) && hasTransactionIds(await source.describe()))
+        return false;
       await writer.reset();
       await saveKeyspaces(pinned, writer, keyspaces, lost, { ...options, ids });
+      return true;
     });
-    return await writer.finish(options.keyspaces ? { ...cluster, omitted: [] } : cluster);
+    if (isSaved)
+      return await writer.finish(options.keyspaces ? { ...cluster, omitted: [] } : cluster);
   } catch (error) {
     throw toBackupError(signal, error);
   } finally {
     await writer.close();
   }
+  // The next description has that keyspace, so this happens once.
+  return save(source, location, earlier, options);
+}
+
+function hasTransactionIds({ keyspaces }: Pick<ClusterDescription, "keyspaces">): boolean {
+  return keyspaces.some(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
 }
 
 /** A restore takes a transaction whose ID the backup lacks for a later one, so they always come along. */
@@ -75,8 +87,10 @@ function selectToSave(
     const message = `${missing.name} cannot be backed up: ${missing.reason}`;
     throw new RaftKVError("BACKUP_FAILED", message, { action: "fix", outcome: "not applied" });
   }
-  const hasIds = keyspaces.some(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
-  const wanted = names?.length && hasIds ? [...names, TRANSACTION_IDS_KEYSPACE] : names;
+  const wanted =
+    names?.length && hasTransactionIds({ keyspaces })
+      ? [...names, TRANSACTION_IDS_KEYSPACE]
+      : names;
   return selectKeyspaces(keyspaces, wanted, "the cluster");
 }
 

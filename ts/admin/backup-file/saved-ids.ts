@@ -1,11 +1,10 @@
 /**
  * The idempotency keys of a keyspace's commands in a backup. They have files of their own, with the
- * frames of a keyspace that has one range. Each chunk is an encoded array of `CommandId`s. A backup
+ * frames of a keyspace that has one range. Each chunk is the result of `packIds`. A backup
  * has one file. A restore point adds one with the changes, in which an empty reply cancels an ID.
  */
-import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { HASH_END } from "../../base/limits.ts";
-import type { CommandId } from "../../shard/protocol/command-id.ts";
+import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
 import { type IdQuery, type IdStore, idPages } from "./id-store.ts";
 import type { EntryChunk, Registration } from "./ports.ts";
 import type { BackupKeyspace, BackupRange, IdsFile } from "./types.ts";
@@ -81,7 +80,7 @@ async function* idChunks(
       upTo: position.version,
     })) {
       const ids = after === undefined ? page.filter(isKnown) : page;
-      if (ids.length > 0) yield { count: ids.length, entries: encodeValue(ids) };
+      if (ids.length > 0) yield { count: ids.length, entries: packIds(ids) };
     }
   }
 }
@@ -96,7 +95,7 @@ export async function* savedIds(
   const isCurrent = (id: CommandId) => cancelled.size === 0 || !cancelled.has(nameOf(id));
   for (const file of idsFilesOf(keyspace).reverse())
     for await (const { entries } of read(file)) {
-      const ids = decodeIds(entries);
+      const ids = unpackIds(entries);
       for (const id of ids) if (!isKnown(id)) cancelled.add(nameOf(id));
       yield ids.filter(isCurrent);
     }
@@ -105,8 +104,4 @@ export async function* savedIds(
 /** False for an ID that a restore has forgotten. */
 export function isKnown([, , reply]: CommandId): boolean {
   return reply.length > 0;
-}
-
-export function decodeIds(encoded: Uint8Array): CommandId[] {
-  return decodeValue(encoded) as CommandId[];
 }

@@ -11,7 +11,7 @@ import { ID_NAME_BYTES } from "../../shard/commands/idempotency.ts";
 import { readLong, readSized } from "../../shard/format/fields.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import { ID_SEGMENTS_LEVEL } from "../../shard/leader/write/shard-ids.ts";
-import type { CommandId } from "../../shard/protocol/command-id.ts";
+import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupScans } from "./scans.ts";
 
@@ -29,7 +29,8 @@ export interface SegmentQuery extends HashRange {
 
 /** The IDs of one segment, and the range that their shard owns. */
 export interface SegmentPage extends HashRange {
-  readonly ids: readonly CommandId[];
+  /** See `packIds`. */
+  readonly ids: Uint8Array;
   /** The segment to continue from, or 0 at the end. */
   readonly next: number;
 }
@@ -52,7 +53,7 @@ export class ShardIdCalls {
     this.node = node;
     context.calls.handle(CALL.list, ({ query }) => this.listLocally(query as SegmentQuery));
     context.calls.handle(CALL.write, ({ group, ids }) =>
-      this.writeLocally(Number(group), ids as CommandId[]),
+      this.writeLocally(Number(group), unpackIds(ids as Uint8Array)),
     );
   }
 
@@ -70,7 +71,7 @@ export class ShardIdCalls {
     return (await this.context.backupScans.callPeer(leader, {
       type: CALL.write,
       group,
-      ids,
+      ids: packIds(ids),
     })) as HashRange;
   }
 
@@ -88,7 +89,7 @@ export class ShardIdCalls {
       const reply = readSized(reader);
       if (version <= upTo) ids.push([key, name, reply]);
     }
-    return { start, end, next, ids };
+    return { start, end, next, ids: packIds(ids) };
   }
 
   private async writeLocally(group: number, ids: readonly CommandId[]): Promise<HashRange> {

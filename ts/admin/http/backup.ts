@@ -8,6 +8,7 @@ import { HASH_END } from "../../base/limits.ts";
 import { isRecord } from "../../base/validation.ts";
 import type { Spool } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";
+import { unpackIds } from "../../shard/protocol/command-id.ts";
 import { isSavedGroup } from "../backup-file/group-names.ts";
 import type { IdQuery } from "../backup-file/id-store.ts";
 import type {
@@ -19,7 +20,6 @@ import type {
   RestoreStep,
   RestoreTarget,
 } from "../backup-file/ports.ts";
-import { decodeIds } from "../backup-file/saved-ids.ts";
 import { invalidInput } from "../input.ts";
 import type { Json } from "../types.ts";
 import type { AdminResponse, Route } from "./route.ts";
@@ -50,7 +50,7 @@ export function backupRoutes(
       value: await source().ids.list(registration(body), idQuery(body)),
     })),
     postEntries("/v1/restore/ids", async (body) => {
-      await source().ids.write(registration(body), decodeIds(bytes(body, "ids")));
+      await source().ids.write(registration(body), unpackIds(bytes(body, "ids")));
       return {};
     }),
     post("/v1/backup/open", async (body) => ({

@@ -16,10 +16,10 @@ import type {
   TargetKeyspace,
 } from "../../admin/backup-file/ports.ts";
 import { needsUpgrade } from "../../admin/backup-file/restore-scope.ts";
-import { encodeValue } from "../../base/codec/value.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { chunksOf } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";
+import { packIds } from "../../shard/protocol/command-id.ts";
 import type { ConflictRule } from "../../shard/protocol/requests.ts";
 import { CallFailed, type Connection, StaleConnection } from "./connection.ts";
 
@@ -38,7 +38,7 @@ export class RemoteCluster implements BackupSource {
   readonly ids: IdStore = {
     list: ({ name, number }, query) => this.call("backup/ids", { keyspace: name, number, query }),
     write: ({ name, number }, ids) =>
-      this.call("restore/ids", { keyspace: name, number, ids: base64(encodeValue(ids)) }),
+      this.call("restore/ids", { keyspace: name, number, ids: base64(packIds(ids)) }),
   };
   private readonly server: Connection;
   private readonly signal: AbortSignal | undefined;
