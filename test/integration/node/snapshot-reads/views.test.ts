@@ -125,8 +125,12 @@ it("outlives splits and merges", async () => {
     await node.fleet.admin.split("store_0");
     await store.snapshot(async (halves) => {
       await store.clear();
-      const second = (await node.kv.shards("store"))[1];
-      if (second !== undefined) await node.fleet.admin.merge(second.name);
+      // The planner may merge the empty shards first.
+      await eventually("the merge", async () => {
+        const second = (await node.kv.shards("store"))[1];
+        if (second !== undefined) await node.fleet.admin.merge(second.name).catch(() => undefined);
+        return second === undefined;
+      });
       await expectAll(halves);
     });
     await expectAll(whole);
@@ -202,26 +206,27 @@ it("ends with its callback, its timeout or its signal", async () => {
   await eventually("the pins to be freed", () => coreOf(node).cuts.pins.size === 0);
 });
 
-it("refuses snapshots beyond the limits of a process and of a member", async () => {
+it.each([
+  { limit: "member", count: SNAPSHOT_CUTS_MAX, atOnce: 1 },
+  { limit: "process", count: SNAPSHOTS_MAX, atOnce: 1_000 },
+])("refuses snapshots beyond the limit of a $limit", async ({ limit, count, atOnce }) => {
   const store = await openStore({ kv: (await openNode()).kv, policy: ONE_SHARD });
-  let finish = () => {};
-  const finished = new Promise<void>((resolve) => {
-    finish = resolve;
-  });
-  const hold = (onStart?: () => void) =>
-    store.snapshot(() => {
-      onStart?.();
-      return finished;
-    });
+  const finishes: (() => void)[] = [];
   const held: Promise<void>[] = [];
-  while (held.length < SNAPSHOT_CUTS_MAX) await new Promise<void>((go) => held.push(hold(go)));
-  expect((await expectCode(hold, "OVERLOADED")).budget).toBe("snapshots");
-  finish();
+  const hold = () =>
+    new Promise<void>((started) => {
+      const wait = (finish: () => void) => {
+        finishes.push(finish);
+        started();
+      };
+      held.push(store.snapshot(() => new Promise<void>(wait), { timeout: 600_000 }));
+    });
+  while (held.length < count) await Promise.all(range(0, atOnce).map(hold));
+  const error = await expectCode(() => store.snapshot(() => 1), "OVERLOADED");
+  expect(error).toMatchObject({ budget: "snapshots", message: expect.stringContaining(limit) });
+  for (const finish of finishes) finish();
   await Promise.all(held);
-  const burst = range(0, SNAPSHOTS_MAX + 1).map(() => store.snapshot(() => 1));
-  const refused = (await Promise.allSettled(burst)).filter((it) => it.status === "rejected");
-  expect(refused.every(({ reason }) => reason.budget === "snapshots")).toBe(true);
-  expect(refused.length).toBeLessThanOrEqual(1);
+  expect(await store.snapshot(() => 1)).toBe(1);
 });
 
 it("rejects invalid arguments", async () => {
