@@ -20,7 +20,7 @@ export interface PointSummary {
   readonly bytes: number;
   /** The size of the files that it added. */
   readonly uploadedBytes: number;
-  /** Whether it needs no file of an earlier point. */
+  /** Whether it has a new full copy of every keyspace. */
   readonly isFull: boolean;
 }
 
