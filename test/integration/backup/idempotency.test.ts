@@ -188,7 +188,12 @@ it("carries IDs and groups through a series of restore points", async () => {
   await sleep(5);
   await step("second");
   await point();
-  expect(await point()).toMatchObject({ uploadedBytes: 0 });
+  await point();
+  const { keyspaces } = await node.fleet.admin.backupStatus(location);
+  expect(keyspaces.find(({ name }) => name === "usage")?.ids).toMatchObject([
+    { count: 1 },
+    { count: 1 },
+  ]);
   await restore(location, { exact: true, time: first.time });
   await step("third");
   const { clusterId } = await point();

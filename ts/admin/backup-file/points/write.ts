@@ -18,7 +18,7 @@ import {
 import { fetchChunks, isRetryable } from "../save.ts";
 import { ALL_IDS, saveIds } from "../saved-ids.ts";
 import type { BackupStorage } from "../storage/storage.ts";
-import type { BackupKeyspace, BackupOptions, IdsFile } from "../types.ts";
+import type { BackupKeyspace, BackupOptions, BackupRange, IdsFile } from "../types.ts";
 import { describeRange, KeyspaceWriter } from "../writer.ts";
 import { keptLayers, unusableFiles } from "./base.ts";
 import { Catalog, describePoint, type RestorePoint } from "./catalog.ts";
@@ -211,8 +211,7 @@ class PointWriter {
     if (store === undefined) return [];
     const { ids: earlier = [], ranges: before = [] } = this.idBases.get(keyspace.name) ?? {};
     const continued = ranges.map((range) => {
-      const same = before.find(({ start, end }) => start === range.start && end === range.end);
-      return { ...range, after: range.delta && same?.position };
+      return { ...range, after: before.find((it) => continues(range, it))?.position };
     });
     const isContinued =
       earlier.length < IDS_FILES_MAX && continued.every(({ after }) => after !== undefined);
@@ -305,6 +304,17 @@ class PointWriter {
       .remove(this.unpublished.splice(0), { signal })
       .catch(() => undefined);
   }
+}
+
+/** After a change of leader, the shard may have been recovered from an older state. */
+function continues(range: OpenedRange, before: BackupRange): boolean {
+  const isSame = (["start", "end", "shard", "node"] as const).every(
+    (it) => range[it] === before[it],
+  );
+  const [now, then] = [range.position, before.position];
+  return (
+    isSame && now !== undefined && now.history === then?.history && now.version >= then.version
+  );
 }
 
 /** The ranges that are read in full, with neighbours joined. */
