@@ -22,6 +22,8 @@ const MEASUREMENTS_MAX = 4;
 interface Excess {
   /** The attempts that repeat an earlier one of their batch. */
   readonly repeats: number;
+  /** The most transactions in such an attempt. */
+  readonly largestRepeat: number;
   /** The most repetitions, and the most dry runs, that a transaction took part in. */
   readonly repeatsEach: number;
   readonly dryRunsEach: number;
@@ -31,7 +33,14 @@ interface Excess {
   readonly retries: number;
 }
 
-const NONE: Excess = { repeats: 0, repeatsEach: 0, dryRunsEach: 0, reruns: 0, retries: 0 };
+const NONE: Excess = {
+  repeats: 0,
+  largestRepeat: 0,
+  repeatsEach: 0,
+  dryRunsEach: 0,
+  reruns: 0,
+  retries: 0,
+};
 
 /** How often each caller's command has run on each key. */
 const runs = new Map<string, number>();
@@ -82,17 +91,18 @@ async function excessOf(work: () => Promise<unknown>): Promise<Excess> {
   await work();
   const tally = (spy: typeof attempt) => {
     const counts = new Map<unknown, number>();
-    let repeats = 0;
+    const repeated: number[] = [];
     for (const [commit] of spy!.mock.calls) {
       const own = commit instanceof BatchCommit ? commit.members.map((it) => it.commit) : [commit];
-      if (own.some((it) => counts.has(it))) repeats++;
+      if (own.some((it) => counts.has(it))) repeated.push(own.length);
       for (const it of own) counts.set(it, (counts.get(it) ?? 0) + 1);
     }
-    return { repeats, most: Math.max(0, ...counts.values()) };
+    return { repeated, most: Math.max(0, ...counts.values()) };
   };
   const [attempts, dryRuns] = [tally(attempt), tally(rehearse)];
   return {
-    repeats: attempts.repeats,
+    repeats: attempts.repeated.length,
+    largestRepeat: Math.max(0, ...attempts.repeated),
     repeatsEach: attempts.most - 1,
     dryRunsEach: dryRuns.most,
     reruns: Math.max(0, Math.max(0, ...runs.values()) - attempts.most - dryRuns.most),
@@ -130,7 +140,8 @@ async function inWaves(call: (caller: number) => Promise<unknown>): Promise<obje
 
 const HALF = (WAVES * CALLERS) / 2;
 /** A small batch does not expect the first refusal on a hot key, so it is repeated. */
-const ONE_REPEAT = { repeats: 1, repeatsEach: 1 };
+const ONE_REPEAT = { repeats: 1, largestRepeat: 255, repeatsEach: 1 };
+const ONE_REPEAT_EACH = { ...ONE_REPEAT, repeats: Infinity };
 
 const SHOPS = [
   { stock: "last", orders: "last", allowed: NONE },
@@ -143,7 +154,7 @@ const SHOPS = [
   { stock: "durable", orders: "spread", allowed: { ...ONE_REPEAT, dryRunsEach: 1 } },
 ];
 
-function buy(shop: (typeof SHOPS)[number], item: string, caller: number, units: number) {
+function buy(shop: { stock: string; orders: string }, item: string, caller: number, units: number) {
   return kv
     .atomic()
     .command(shop.orders, `${item} ${caller}`, [caller, 1])
@@ -167,6 +178,17 @@ test.each(SHOPS)("stock in $stock and orders in $orders, with all refused", (sho
   }),
 );
 
+test.each(["first", "last"])("a burst that sells out the stock in %s", (stock) =>
+  expectAtMost(ONE_REPEAT, async (item) => {
+    await kv.command(stock, item, [-1, 350]);
+    const shop = { stock, orders: "spread" };
+    const sales = await Promise.allSettled(
+      Array.from({ length: 400 }, (_, caller) => buy(shop, item, caller, 1)),
+    );
+    expect(sales.findIndex(({ status }) => status === "rejected")).toBe(350);
+  }),
+);
+
 test("refusals after a change to a large Map", () =>
   expectAtMost(NONE, async (hall) => {
     await kv.command("halls", hall, [...Array(1_000).keys()]);
@@ -182,7 +204,7 @@ test("refusals after a change to a large Map", () =>
   }));
 
 test.each(["last", "spread"])("refused deferred commands, with drafts in %s", (orders) =>
-  expectAtMost({ repeats: Infinity, repeatsEach: 1, dryRunsEach: 1 }, async (item) => {
+  expectAtMost({ ...ONE_REPEAT_EACH, dryRunsEach: 1 }, async (item) => {
     await kv.command("last", item, [-1, HALF]);
     let callbacks = 0;
     const codes = await inWaves((caller) =>
@@ -208,7 +230,7 @@ test.each([1, 4])("violations of a unique index in %i shards", async (shards) =>
     indexes: { email: { fields: ["email"], unique: true } },
   });
   // Only the probes of an attempt find them, so each batch with a violation is repeated.
-  await expectAtMost({ repeats: Infinity, repeatsEach: 1 }, async (tenant) => {
+  await expectAtMost(ONE_REPEAT_EACH, async (tenant) => {
     const codes = await inWaves((caller) =>
       store
         .atomic()

@@ -295,6 +295,80 @@ it("a refusal after a change to a large Map leaves no trace", async () => {
   expect(await halls.query("hall", null)).toBe(1_030);
 });
 
+it("a large Map survives a refused transaction that has replaced or deleted it", async () => {
+  const { cluster, node, kv } = await startBank(1);
+  type Change = number[] | "copy" | "delete" | "throw";
+  const maps: ValuePerKey<Map<number, string>, string, Change, null, null, number[]> = {
+    command: (map = new Map(), _size, _key, change) => {
+      if (change === "throw") throw new Error("refused");
+      if (change === "delete") return [null, 1, undefined, 0];
+      if (change === "copy") return [null, 1, new Map(map).set(-1, ""), 1];
+      for (const key of change) if (!map.delete(key)) map.set(key, "x".repeat(100));
+      return [null, 1, map, 1];
+    },
+    query: (map) => [[...map.keys()], 1],
+  };
+  const space = await kv.openKeyspace("maps", maps, null, { maxShards: 1 });
+  const existing = times(1_000, (at) => at);
+  await space.command("map", existing);
+  const change = (at: number) => {
+    const operation = kv.atomic().command(space, "map", [at, 2_000 + at]);
+    if (at % 3 > 0) operation.command(space, "map", at % 3 === 1 ? "copy" : "delete");
+    if (at % 3 > 0) operation.command(space, "map", [-2]).command(space, "map", "throw");
+    return operation.commit(PATIENT);
+  };
+  await Promise.allSettled(times(30, change));
+  const kept = existing.filter((at) => at >= 30 || at % 3 > 0);
+  const expected = [...kept, ...times(10, (at) => 2_000 + 3 * at)];
+  expect(await space.query("map", null)).toEqual(expected);
+  await cluster.restart(node);
+  await node.kv.openKeyspace("maps", maps, null, { maxShards: 1 });
+  expect(await node.kv.query("maps", "map", null, PATIENT)).toEqual(expected);
+});
+
+it("the only durable shard decides, although it refuses transactions", async () => {
+  const { node, kv, bank } = await startBank(1, { durability: "buffered" });
+  const stock = await openBank(node, "stock", { durability: "fsync" });
+  await stock.command("stock", { add: 20 });
+  const deciding = new Set<unknown>();
+  intercept(node, (request, send) => {
+    if (request.type === "decide") for (const [key] of request.keys) deciding.add(key);
+    return send(request);
+  });
+  const buy = (at: number) =>
+    kv
+      .atomic()
+      .command(bank, `order ${at}`, { add: 1 })
+      .command(stock, "stock", { add: -1 })
+      .commit(PATIENT);
+  await Promise.allSettled(times(60, buy));
+  expect([...deciding]).toEqual(["stock"]);
+  expect(await collect(bank.keys())).toHaveLength(20);
+});
+
+it("a batch validates the reads of a transaction whose deferred command it refuses", async () => {
+  const { node, kv, bank, vault } = await startBank(1);
+  await vault.command("funds", { add: 30 });
+  for (const at of times(20, (it) => it)) await bank.command(`price ${at}`, { add: 100 });
+  // The prices fall after they were read, so that no refusal may stand.
+  let onRead = () => {};
+  const read = new Promise<void>((resolve) => {
+    onRead = resolve;
+  });
+  const lowered = read.then(() =>
+    Promise.all(times(20, (at) => bank.command(`price ${at}`, { add: -99 }, PATIENT))),
+  );
+  let reads = 0;
+  const pay = (at: number) =>
+    node.kv.transaction(async (tx) => {
+      tx.defer(vault, "funds", { add: -(await tx.query(bank, `price ${at}`, "balance"))! });
+      if (++reads === 20) onRead();
+      await lowered;
+    }, PATIENT);
+  await Promise.all(times(20, pay));
+  expect(await kv.query("vault", "funds", "balance")).toBe(10);
+});
+
 it("a transaction that is aborted while its batch prepares is not applied", async () => {
   const { node, kv, bank, vault } = await startBank(1);
   const controller = new AbortController();
