@@ -1,9 +1,12 @@
 /** Backup storage in a directory. */
-import { readdirSync, statSync, utimesSync, writeFileSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import { closeSync, openSync, readdirSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { FILE_CALL_MS_MAX } from "../../../ts/admin/backup-file/storage/file-calls.ts";
+import { expectCode } from "../node/support/errors.ts";
 import { scratchDirectory } from "../process/support/programs.ts";
-import { MIB, namesIn, storageAt, testStorage } from "./support/storage-contract.ts";
+import { bytesOf, MIB, namesIn, storageAt, testStorage } from "./support/storage-contract.ts";
 
 testStorage(async () => join(scratchDirectory(), "new", "storage"), 2 * MIB + 1);
 
@@ -25,4 +28,26 @@ test("empty folders and the partial files of a crash do not pile up", async () =
   expect(await namesIn(storage)).toEqual(["d"]);
   const left = readdirSync(root, { recursive: true }).sort();
   expect(left).toEqual([".partial", join(".partial", "running"), "d"]);
+});
+
+test.skipIf(process.platform === "win32")("a hung directory holds only one thread", async () => {
+  const root = scratchDirectory();
+  // Opening a pipe without a writer blocks a thread, as a lost network mount does.
+  const pipe = join(root, "pipe");
+  execFileSync("mkfifo", [pipe]);
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const read = () =>
+    expectCode(async () => bytesOf(await storageAt(root), "pipe"), "BACKUP_FAILED");
+  const reads = Promise.all(Array.from({ length: 8 }, read));
+  await vi.advanceTimersByTimeAsync(2 * FILE_CALL_MS_MAX);
+  vi.useRealTimers();
+  await reads;
+  expect((await read()).message).toContain("Check the disk or the mount");
+  expect(await (await storageAt(scratchDirectory())).write("other", Buffer.of(1))).toBe(true);
+
+  const writer = openSync(pipe, "r+");
+  onTestFinished(() => closeSync(writer));
+  const storage = await storageAt(root);
+  await expect.poll(() => storage.write("again", Buffer.of(1))).toBe(true);
 });

@@ -6,52 +6,57 @@ import { RaftKVError } from "../../base/errors.ts";
 import type { Destination, FileSink } from "./destination.ts";
 import { backupFailed, MANIFEST_FILE } from "./format.ts";
 import { makePrivateFolder } from "./permissions.ts";
-import { DurableFile, fileCall, syncDirectory } from "./storage/files.ts";
+import { FileCalls } from "./storage/file-calls.ts";
+import { DurableFile, syncDirectory } from "./storage/files.ts";
 
 /** Files go to a sibling `.partial-*` directory, which is renamed once all of them are durable. */
 export class DirectoryDestination implements Destination {
+  private readonly calls: FileCalls;
   private readonly directory: string;
   private readonly partial: string;
 
-  private constructor(directory: string) {
+  private constructor(calls: FileCalls, directory: string) {
+    this.calls = calls;
     this.directory = directory;
     this.partial = `${directory}.partial-${randomBytes(4).toString("hex")}`;
   }
 
   /** Takes a directory that does not exist, or is empty. @throws `INVALID_ARGUMENT` */
   static async open(path: string): Promise<DirectoryDestination> {
-    const destination = await fileCall(`a backup cannot be written to ${path}`, async () => {
+    // By the parent, because each backup of a series has a new name.
+    const calls = new FileCalls(dirname(resolve(path)));
+    const destination = await calls.run(`a backup cannot be written to ${path}`, async () => {
       const directory = await resolveSymlink(resolve(path));
       await checkNotMountPoint(directory);
       await checkEmpty(directory);
-      return new DirectoryDestination(directory);
+      return new DirectoryDestination(calls, directory);
     });
     const { partial } = destination;
-    await fileCall(`${partial} cannot be created`, () => makePrivateFolder(partial));
+    await calls.run(`${partial} cannot be created`, () => makePrivateFolder(partial));
     return destination;
   }
 
   async create(stem: string): Promise<{ file: string; sink: FileSink }> {
     const file = `${stem}.entries`;
-    return { file, sink: await DurableFile.create(join(this.partial, file)) };
+    return { file, sink: await DurableFile.create(this.calls, join(this.partial, file)) };
   }
 
   clear(): Promise<void> {
-    return fileCall(`${this.partial} cannot be emptied`, async () => {
+    return this.calls.run(`${this.partial} cannot be emptied`, async () => {
       for (const file of await readdir(this.partial)) await rm(join(this.partial, file));
     });
   }
 
   async publish(manifest: Uint8Array): Promise<void> {
     const { directory, partial } = this;
-    const file = await DurableFile.create(join(partial, MANIFEST_FILE));
+    const file = await DurableFile.create(this.calls, join(partial, MANIFEST_FILE));
     try {
       await file.append(manifest);
       await file.finish();
     } finally {
       await file.close();
     }
-    await fileCall(`${directory} cannot be written`, async () => {
+    await this.calls.run(`${directory} cannot be written`, async () => {
       await syncDirectory(partial);
       await rmdir(directory).catch(() => undefined);
       await rename(partial, directory).catch(async (error: unknown) => {
@@ -63,8 +68,7 @@ export class DirectoryDestination implements Destination {
   }
 
   async close(): Promise<void> {
-    const remove = () => rm(this.partial, { recursive: true, force: true });
-    await fileCall(`${this.partial} cannot be removed`, remove).catch(() => undefined);
+    await this.calls.cleanUp(() => rm(this.partial, { recursive: true, force: true }));
   }
 }
 
@@ -83,7 +87,7 @@ async function resolveSymlink(path: string): Promise<string> {
 /** The final rename cannot replace a mount point. */
 async function checkNotMountPoint(directory: string): Promise<void> {
   const deviceOf = async (path: string) => (await stat(path).catch(() => undefined))?.dev;
-  const [own, parent] = await Promise.all([directory, dirname(directory)].map(deviceOf));
+  const [own, parent] = [await deviceOf(directory), await deviceOf(dirname(directory))];
   if (own === undefined || parent === undefined || own === parent) return;
   const message = `a volume is mounted at ${directory}; choose a subdirectory`;
   throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });

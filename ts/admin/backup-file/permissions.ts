@@ -28,5 +28,5 @@ export async function revokeWorldAccess(paths: readonly string[]): Promise<void>
     const { mode } = await stat(path);
     if ((mode & WORLD) !== 0) await chmod(path, mode & 0o7777 & ~GROUP_AND_WORLD);
   };
-  await Promise.allSettled(paths.map(restrict));
+  for (const path of paths) await restrict(path).catch(() => undefined);
 }

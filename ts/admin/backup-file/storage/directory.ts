@@ -6,7 +6,8 @@ import { BACKUP_BATCH_BYTES } from "../../../base/limits.ts";
 import { toBackupError } from "../common.ts";
 import { makePrivateFolder, PRIVATE_FOLDER, revokeWorldAccess } from "../permissions.ts";
 import { missingObject } from "./errors.ts";
-import { DurableFile, fileCall, ignoring, syncDirectory } from "./files.ts";
+import { FileCalls } from "./file-calls.ts";
+import { DurableFile, ignoring, syncDirectory } from "./files.ts";
 import type { BackupStorage, StorageOptions, StoredObject, WriteOptions } from "./storage.ts";
 
 /** Holds the files that are being written. It is not listed. */
@@ -22,10 +23,12 @@ const NO_HARD_LINKS = ["EPERM", "ENOTSUP", "ENOSYS", "EISDIR"];
 export class DirectoryStorage implements BackupStorage {
   readonly location: string;
   private readonly root: string;
+  private readonly calls: FileCalls;
 
   constructor(location: string) {
     this.location = location;
     this.root = resolve(location);
+    this.calls = new FileCalls(this.root);
   }
 
   locate(name: string): string {
@@ -39,37 +42,40 @@ export class DirectoryStorage implements BackupStorage {
   ): Promise<boolean> {
     const failure = `${this.locate(name)} cannot be written`;
     const partial = join(this.root, PARTIAL_FOLDER, randomUUID());
-    await fileCall(failure, () => this.prepare(), signal);
-    const file = await DurableFile.create(partial, this.locate(name));
+    await this.calls.run(failure, () => this.prepare(), signal);
+    const file = await DurableFile.create(this.calls, partial, this.locate(name));
     try {
-      for await (const bytes of content instanceof Uint8Array ? [content] : content)
-        await fileCall(failure, () => file.append(bytes), signal);
-      await fileCall(failure, () => file.finish(), signal);
-      return await fileCall(failure, () => this.publish(partial, name, ifAbsent));
+      for await (const bytes of content instanceof Uint8Array ? [content] : content) {
+        signal?.throwIfAborted();
+        await file.append(bytes);
+      }
+      await file.finish();
+      signal?.throwIfAborted();
+      return await this.calls.run(failure, () => this.publish(partial, name, ifAbsent));
     } catch (error) {
       throw toBackupError(signal, error);
     } finally {
       await file.close();
-      await fileCall(failure, () => rm(partial, { force: true })).catch(() => undefined);
+      await this.calls.cleanUp(() => rm(partial, { force: true }));
     }
   }
 
   async *read(name: string, { signal }: StorageOptions = {}): AsyncGenerator<Uint8Array> {
     const failure = `${this.locate(name)} cannot be read`;
     const path = join(this.root, name);
-    const handle = await fileCall(failure, () => open(path, "r").catch(ignoring("ENOENT")));
+    const handle = await this.calls.open(failure, () => open(path, "r").catch(ignoring("ENOENT")));
     if (handle === undefined) throw missingObject(this.locate(name));
     try {
-      const { size } = await fileCall(failure, () => handle.stat(), signal);
+      const { size } = await this.calls.run(failure, () => handle.stat(), signal);
       for (let at = 0; at < size; ) {
         const buffer = Buffer.alloc(Math.min(BACKUP_BATCH_BYTES, size - at));
-        const { bytesRead } = await fileCall(failure, () => handle.read(buffer), signal);
+        const { bytesRead } = await this.calls.run(failure, () => handle.read(buffer), signal);
         if (bytesRead === 0) return;
         at += bytesRead;
         yield buffer.subarray(0, bytesRead);
       }
     } finally {
-      await fileCall(failure, () => handle.close()).catch(() => undefined);
+      await this.calls.cleanUp(() => handle.close());
     }
   }
 
@@ -82,20 +88,20 @@ export class DirectoryStorage implements BackupStorage {
     for (const name of names) {
       const path = join(this.root, name);
       const failure = `${this.locate(name)} cannot be removed`;
-      await fileCall(failure, () => rm(path, { force: true }), signal);
+      await this.calls.run(failure, () => rm(path, { force: true }), signal);
       folders.add(dirname(path));
     }
     // Callers rely on the order of two removals, such as a manifest and then its files.
     for (const folder of folders) {
       const failure = `${folder} cannot be written`;
-      await fileCall(failure, () => syncDirectory(folder).catch(ignoring("ENOENT")), signal);
-      await fileCall(failure, () => this.removeEmpty(folder), signal);
+      await this.calls.run(failure, () => syncDirectory(folder).catch(ignoring("ENOENT")), signal);
+      await this.calls.run(failure, () => this.removeEmpty(folder), signal);
     }
   }
 
   revokeWorldAccess(names: readonly string[]): Promise<void> {
     const paths = ["", ...names].map((name) => join(this.root, name));
-    return fileCall(`${this.location} cannot be read`, () => revokeWorldAccess(paths));
+    return this.calls.run(`${this.location} cannot be read`, () => revokeWorldAccess(paths));
   }
 
   async close(): Promise<void> {}
@@ -143,7 +149,7 @@ export class DirectoryStorage implements BackupStorage {
   ): AsyncGenerator<StoredObject> {
     const failure = `${this.locate(folder)} cannot be listed`;
     const call = <T>(work: () => Promise<T>) =>
-      fileCall(failure, () => work().catch(ignoring("ENOENT")), signal);
+      this.calls.run(failure, () => work().catch(ignoring("ENOENT")), signal);
     const entries = await call(() => readdir(join(this.root, folder), { withFileTypes: true }));
     for (const entry of entries ?? []) {
       const name = folder + entry.name;

@@ -1,58 +1,42 @@
-/** Durable local files, and file system calls that end even if a network mount hangs. */
+/** Durable local files. */
 import { fsync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { promisify } from "node:util";
-import { RaftKVError } from "../../../base/errors.ts";
-import { ENDED, withinDeadline } from "../../../base/flow/deadline.ts";
-import { aborted } from "../common.ts";
-import { backupFailed } from "../format.ts";
 import { PRIVATE_FILE } from "../permissions.ts";
+import type { FileCalls } from "./file-calls.ts";
 
 /** Backup bytes per fsync. A WAL on the same disk has to wait for each one. */
 const BACKUP_SYNC_BYTES = 8 * 1024 * 1024;
-/** Time for one file system call. An fsync on a saturated disk can take many seconds. */
-const FILE_CALL_MS_MAX = 120_000;
-
-/**
- * Waits for file system calls, which cannot be cancelled and may still take effect.
- *
- * @param what - The start of the error message.
- * @throws `BACKUP_FAILED`, `ABORTED`
- */
-export async function fileCall<T>(
-  what: string,
-  work: () => Promise<T>,
-  signal?: AbortSignal,
-): Promise<T> {
-  if (signal?.aborted) throw aborted();
-  const result = await withinDeadline(work(), FILE_CALL_MS_MAX, signal).catch((error: unknown) => {
-    throw backupFailed(what, error);
-  });
-  if (result !== ENDED) return result;
-  if (signal?.aborted) throw aborted();
-  const reason = `the file system has not answered for ${FILE_CALL_MS_MAX / 1000} seconds`;
-  throw new RaftKVError("BACKUP_FAILED", `${what}: ${reason}. Check the disk or the mount`);
-}
 
 /** A new file that only its owner can read. It is synced as it grows. */
 export class DurableFile {
+  private readonly calls: FileCalls;
   private readonly handle: FileHandle;
   private readonly failure: string;
   private length = 0;
 
-  private constructor(handle: FileHandle, shownAs: string) {
+  private constructor(calls: FileCalls, handle: FileHandle, shownAs: string) {
+    this.calls = calls;
     this.handle = handle;
     this.failure = `${shownAs} cannot be written`;
   }
 
   /** @param shownAs - The file's name in messages. */
-  static async create(path: string, shownAs: string = path): Promise<DurableFile> {
+  static async create(
+    calls: FileCalls,
+    path: string,
+    shownAs: string = path,
+  ): Promise<DurableFile> {
     const create = () => open(path, "wx", PRIVATE_FILE);
-    return new DurableFile(await fileCall(`${shownAs} cannot be created`, create), shownAs);
+    return new DurableFile(
+      calls,
+      await calls.open(`${shownAs} cannot be created`, create),
+      shownAs,
+    );
   }
 
   async append(bytes: Uint8Array): Promise<void> {
-    await fileCall(this.failure, async () => {
+    await this.calls.run(this.failure, async () => {
       for (let at = 0; at < bytes.length; ) {
         const left = bytes.length - at;
         const { bytesWritten } = await this.handle.write(bytes, at, left, this.length + at);
@@ -66,19 +50,19 @@ export class DurableFile {
 
   /** Truncates the file, and returns its new length. */
   async rewind(length: number): Promise<number> {
-    await fileCall(this.failure, () => this.handle.truncate(length));
+    await this.calls.run(this.failure, () => this.handle.truncate(length));
     this.length = length;
     return length;
   }
 
   /** Syncs and closes the file. */
   async finish(): Promise<void> {
-    await fileCall(this.failure, () => sync(this.handle));
+    await this.calls.run(this.failure, () => sync(this.handle));
     await this.close();
   }
 
   async close(): Promise<void> {
-    await fileCall(this.failure, () => this.handle.close()).catch(() => undefined);
+    await this.calls.cleanUp(() => this.handle.close());
   }
 }
 
