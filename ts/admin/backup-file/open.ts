@@ -41,7 +41,7 @@ export interface OpenedBackup {
 
 /**
  * Opens the backup in a directory or at `s3://bucket/prefix`, and reads its manifest. Where there
- * are restore points instead, it opens the newest, or the last one up to `time`.
+ * are restore points, it opens the newest state, or the last one up to `time`.
  *
  * @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`, `INVALID_ARGUMENT`, `ABORTED`
  * @throws `NOT_FOUND` if the backup is newer than `time`.
@@ -54,14 +54,14 @@ export async function openBackup(
   const storage = await openStorage(location);
   try {
     const view = await readManifest(storage, signal);
-    if (view === undefined) {
-      const point = await SelectedPoint.find(storage, options);
-      if (point === undefined)
-        throw backupDamaged(storage.locate(MANIFEST_FILE), "is missing: there is no backup here");
+    const point = await laterPoint(storage, view, options);
+    if (point !== undefined) {
       return opened(storage, point.view, (keyspace, ending) =>
         point.chunks(keyspace, ending ?? signal),
       );
     }
+    if (view === undefined)
+      throw backupDamaged(storage.locate(MANIFEST_FILE), "is missing: there is no backup here");
     if (time !== undefined && Date.parse(view.finishedAt) > time) {
       const message = `the backup in ${storage.location} is from ${view.finishedAt}, after the requested time. Use an earlier backup`;
       throw new RaftKVError("NOT_FOUND", message, { outcome: "not applied" });
@@ -73,6 +73,27 @@ export async function openBackup(
     await storage.close();
     throw toBackupError(signal, error);
   }
+}
+
+/** The selected restore point, unless the same location has a backup that is closer to `time`. */
+async function laterPoint(
+  storage: BackupStorage,
+  backup: BackupView | undefined,
+  options: OpenOptions,
+): Promise<SelectedPoint | undefined> {
+  const { time = Infinity } = options;
+  const savedAt = Date.parse(backup?.finishedAt ?? "");
+  if (backup === undefined || savedAt > time) return SelectedPoint.find(storage, options);
+  if (savedAt === time) return undefined;
+  const point = await SelectedPoint.find(storage, options).catch((error: unknown) => {
+    if ((error as RaftKVError).code !== "NOT_FOUND") throw error;
+    return undefined;
+  });
+  if (point === undefined) return undefined;
+  const { clusterId, finishedAt } = point.view;
+  if (clusterId === backup.clusterId) return Date.parse(finishedAt) > savedAt ? point : undefined;
+  const message = `${storage.location} has a backup of one cluster and restore points of another. For the backup, give the time ${backup.finishedAt}; for the points, use ${point.location}`;
+  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
 }
 
 /** Opens a backup for the duration of `use`. */

@@ -44,7 +44,11 @@ export function restorePointPorts(
       (await points(signal)).some((it) => it.clusterId === core.fleet.clusterId && it.time >= time),
     write: (signal, beforeCommit) =>
       withStorage((it) =>
-        writePoint(new ClusterSource(admin, signal), it, { signal, beforeCommit }),
+        writePoint(new ClusterSource(admin, signal), it, {
+          signal,
+          beforeCommit,
+          onDamage: (warning) => core.emitWarning(warning),
+        }),
       ),
     async expire(signal) {
       const retention = await safestRetention(admin, settings);

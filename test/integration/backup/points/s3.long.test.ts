@@ -29,6 +29,7 @@ test("points are merged, fenced, expired and repaired in object storage", async 
   const newest = (await listPoints(storage))[LAYERS_MAX - 1]!;
   const expiry = { clusterId: newest.clusterId, keepMs: 1, now: Date.now() };
   expect(await expirePoints(storage, expiry)).toBe(LAYERS_MAX - 1);
+  await expirePoints(storage, { ...expiry, now: expiry.now + 1 });
   const own = await storageAt(newest.location);
   const files = (await manifestOf(newest)).keyspaces.flatMap(filesOf).map(({ file }) => file);
   expect(files).toHaveLength(LAYERS_MAX);

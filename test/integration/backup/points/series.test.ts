@@ -1,27 +1,30 @@
 /** Choosing and expiring restore points, beside faults, other writers and other clusters. */
 import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
+import { withBackup } from "../../../../ts/admin/backup-file/open.ts";
+import { areIdsOutdated } from "../../../../ts/admin/backup-file/points/base.ts";
 import { listPoints, type RestorePoint } from "../../../../ts/admin/backup-file/points/catalog.ts";
 import { expirePoints, firstKept } from "../../../../ts/admin/backup-file/points/expire.ts";
-import { filesOf } from "../../../../ts/admin/backup-file/points/manifest.ts";
-import { manifestName } from "../../../../ts/admin/backup-file/points/names.ts";
+import { filesOf, serializePoint } from "../../../../ts/admin/backup-file/points/manifest.ts";
+import { manifestName, summaryName } from "../../../../ts/admin/backup-file/points/names.ts";
 import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
 import { openStore } from "../../../../ts/index.ts";
 import { range } from "../../node/listing/support.ts";
 import { expectCode } from "../../node/support/errors.ts";
 import { openNode } from "../../node/support/nodes.ts";
+import { collect } from "../../node/support/waiting.ts";
 import {
-  addCheckedPoint,
   addPoint,
   contentOf,
   dataFilesOf,
   intercepted,
   manifestOf,
   newStorage,
+  presentContent,
 } from "./support.ts";
 
-/** A node that stores each point's number under "round" before it writes that point. */
+/** A node that counts its points under the key "round". */
 async function startSeries(count: number, storage = newStorage()) {
   const node = await openNode();
   const store = await openStore({ kv: node.kv });
@@ -42,17 +45,19 @@ async function roundAt(location: string, time?: number): Promise<unknown> {
   return (await contentOf(location, { time })).store?.get('"round"')?.[0];
 }
 
-/** Expects every listed point to be readable, and returns their numbers. */
-async function restorable(storage: BackupStorage): Promise<number[]> {
-  const points = await listPoints(storage);
-  for (const { location, time, number } of points)
-    expect(await roundAt(location, time)).toBe(number);
-  return points.map(({ number }) => number);
+/** Expects every listed point to be readable, and returns their rounds. */
+async function restorable(storage: BackupStorage): Promise<unknown[]> {
+  const rounds: unknown[] = [];
+  for (const { location, time } of await listPoints(storage))
+    rounds.push(await roundAt(location, time));
+  return rounds;
 }
 
-/** Expires all points but the newest. */
-function expireAll(storage: BackupStorage, { clusterId }: RestorePoint): Promise<number> {
-  return expirePoints(storage, { clusterId, keepMs: 1, now: Date.now() + 1_000 });
+/** Expires all points but the newest, and removes their objects. Returns their number. */
+async function expireAll(storage: BackupStorage, { clusterId }: RestorePoint): Promise<number> {
+  const expire = (laterMs: number) =>
+    expirePoints(storage, { clusterId, keepMs: 1, now: Date.now() + laterMs });
+  return (await expire(1_000)) + (await expire(2_000));
 }
 
 async function neededBy(point: RestorePoint): Promise<string[]> {
@@ -83,22 +88,129 @@ it("lists points from their names, and opens the last one up to a time", async (
   expect(message).toContain(`4 points from ${from} to ${to}`);
 });
 
-it("a writer that is killed at any step leaves only whole points, and expiry removes its files", async () => {
-  const { node, store, storage, points } = await startSeries(1);
+it("a writer that is killed at any step leaves only whole points, and no files for good", async () => {
+  const { node, store, storage, add } = await startSeries(1);
   const outcomes: boolean[] = [];
   for (let steps = 0; steps <= 3; steps++) {
-    const before = await restorable(storage);
-    await store.set("round", before.length + 1);
+    await store.set("round", `killed ${steps}`);
     await addPoint(node, killedAfter(storage, steps)).catch(() => undefined);
-    outcomes.push((await restorable(storage)).length > before.length);
+    outcomes.push((await restorable(storage)).includes(`killed ${steps}`));
+    expect(await add()).toMatchObject({ isFull: false });
   }
   expect(outcomes).toEqual([false, false, true, true]);
-  const { clusterId } = points[0] as RestorePoint;
-  const newest = (await listPoints(storage)).at(-1) as RestorePoint;
+  const newest = await add();
+  expect(dataFilesOf(newest)).toEqual(await neededBy(newest));
+  expect(await restorable(storage)).toEqual([1, 2, 3, "killed 2", 4, "killed 3", 5, 6]);
+});
+
+it("expiry removes the files of a writer that lost its number and was killed", async () => {
+  const { node, store, storage, add } = await startSeries(1);
+  await store.set("round", "stale");
+  const late = intercepted(storage, (operation, name) => {
+    if (operation === "remove") throw new Error("killed");
+    return operation === "write" && name.endsWith(".entries") ? add() : undefined;
+  });
+  await expectCode(() => addPoint(node, late), "BACKUP_FAILED");
+  const newest = await add();
   expect(dataFilesOf(newest)).toHaveLength(4);
+  const { clusterId } = newest;
   expect(await expirePoints(storage, { clusterId, keepMs: 1e9, now: Date.now() })).toBe(0);
   expect(dataFilesOf(newest)).toEqual(await neededBy(newest));
-  expect(await restorable(storage)).toEqual([1, 2, 3]);
+});
+
+it.each(["refuses", "loses"])(
+  "attempts leave no pile of files if the storage %s manifests",
+  async (how) => {
+    const { node, storage, add } = await startSeries(0);
+    const failing = intercepted(storage, (operation, name) => {
+      if (how === "refuses" && operation === "write" && name.endsWith(".json"))
+        throw new Error(how);
+    });
+    const { write } = failing;
+    failing.write = (name, content, options) =>
+      name.endsWith(".json") && (content as Uint8Array).length > 0
+        ? Promise.reject(new Error(how))
+        : write(name, content, options);
+    for (let attempt = 0; attempt < 4; attempt++) {
+      await expectCode(() => addPoint(node, failing), "BACKUP_FAILED");
+      const names = (await collect(storage.list(""))).map(({ name }) => name);
+      expect(names.filter((name) => name.endsWith(".entries"))).toHaveLength(1);
+    }
+    expect(await listPoints(storage)).toEqual([]);
+    await add();
+    const point = await add();
+    expect(dataFilesOf(point)).toEqual(await neededBy(point));
+    expect(await restorable(storage)).toEqual([1, 2]);
+  },
+);
+
+it("an expired point stays readable for a restore that has begun", async () => {
+  const { storage, points, add, rewrite } = await startSeries(1);
+  await rewrite();
+  await add();
+  const { clusterId } = await add();
+  const [keepMs, now] = [1, Date.now() + 1_000];
+  await withBackup(storage.location, { time: points[0]?.time }, async (backup) => {
+    for (const expired of [2, 0])
+      expect(await expirePoints(storage, { clusterId, keepMs, now })).toBe(expired);
+    await backup.verify();
+    await expirePoints(storage, { clusterId, keepMs, now: now + keepMs });
+    await expectCode(() => backup.verify(), "BACKUP_DAMAGED");
+  });
+});
+
+it("a backup at the same location counts as one more state in time", async () => {
+  const { node, store, storage, add } = await startSeries(0);
+  await store.set("round", "backup");
+  const savedAt = Date.parse((await node.fleet.admin.backup(storage.location)).finishedAt);
+  const [first, last] = [await add(), await add()];
+  expect(await roundAt(storage.location)).toBe(2);
+  expect(await roundAt(storage.location, first.time)).toBe(1);
+  expect(await roundAt(storage.location, first.time - 1)).toBe("backup");
+
+  rmSync(last.location, { recursive: true });
+  const [foreign] = (await startSeries(1, storage)).points;
+  const { message } = await expectCode(() => roundAt(storage.location), "INVALID_ARGUMENT");
+  expect(message).toContain(foreign?.location);
+  expect(await roundAt(storage.location, savedAt)).toBe("backup");
+});
+
+it("a time that a clock passed twice is refused, and each point's own time selects it", async () => {
+  const { storage, points } = await startSeries(4);
+  for (const [at, time] of [100, 200, 110, 210].entries()) {
+    const manifest = await manifestOf(points[at] as RestorePoint);
+    const pathOf = (name: string) => join(points[at]?.location as string, name);
+    rmSync(pathOf(summaryName(manifest)));
+    writeFileSync(pathOf(manifestName(at + 1)), serializePoint({ ...manifest, time }));
+  }
+  expect(await restorable(storage)).toEqual([1, 2, 3, 4]);
+  expect(await roundAt(storage.location, 105)).toBe(1);
+  expect(await roundAt(storage.location, 300)).toBe(4);
+  const { message } = await expectCode(() => roundAt(storage.location, 150), "INVALID_ARGUMENT");
+  expect(message).toMatch(/00\.100Z \(point 1\), \S+00\.110Z \(point 3\)/);
+});
+
+it("an object that cannot be read does not stop further points", async () => {
+  const { node, storage, add } = await startSeries(1);
+  for (const ending of [".entries", ".json"]) {
+    const failing = intercepted(storage, (operation, name) => {
+      if (operation === "read" && name.endsWith(ending)) throw new Error("input/output error");
+    });
+    await add();
+    const onDamage = vi.fn();
+    expect(await addPoint(node, failing, { onDamage })).toMatchObject({ isFull: true });
+    expect(onDamage.mock.lastCall?.[0].message).toContain("input/output error");
+  }
+});
+
+it("saves idempotency keys anew once the shards may have expired some", () => {
+  const saved = (bytes: number) => ({
+    ids: [{ count: 1, file: "", sha256: "", bytes }],
+    idsTime: 0,
+  });
+  expect(areIdsOutdated(saved(5e6), 9 * 60_000)).toBe(false);
+  expect(areIdsOutdated(saved(5e6), 11 * 60_000)).toBe(true);
+  expect(areIdsOutdated(saved(5e3), 11 * 60_000)).toBe(false);
 });
 
 it("expiry that is killed at any step leaves only whole points, and can be repeated", async () => {
@@ -178,7 +290,12 @@ it.each(Object.keys(DAMAGE))(
       const restore = () => target.fleet.admin.restore(storage.location);
       expect((await expectCode(restore, "BACKUP_DAMAGED")).message).toContain(path);
       expect(await target.fleet.admin.keyspaces()).toEqual([]);
-      await addCheckedPoint(node, storage);
+      const onDamage = vi.fn();
+      await addPoint(node, storage, { onDamage });
+      expect(onDamage.mock.calls.map(([{ message }]) => message)).toEqual([
+        expect.stringContaining(path),
+      ]);
+      expect(await contentOf(storage.location)).toEqual(await presentContent(node));
     }
   },
 );

@@ -1,7 +1,8 @@
 /** Decides which layers of the previous point a new one builds on. */
+import { messageOf } from "../../../base/errors.ts";
 import { readChunks, type StoredFile } from "../reader.ts";
 import type { Catalog } from "./catalog.ts";
-import { filesOf, ignoreDamage, type Layer, type PointManifest } from "./manifest.ts";
+import { filesOf, type Layer, type PointKeyspace, type PointManifest } from "./manifest.ts";
 
 /** Layers of a keyspace, and so the files that a reader has open at once. */
 export const LAYERS_MAX = 16;
@@ -12,6 +13,11 @@ const SIZE_RATIO = 2;
 /** What a point reads back on average, unless that would take more than `FULL_COPY_POINTS`. */
 const SCRUB_BYTES = 256 * 1024;
 const SCRUB_FILES = 8;
+/** Files of a keyspace's idempotency keys. */
+const IDS_FILES_MAX = 32;
+/** A shard keeps idempotency keys for this long, and a few MiB of the latest for any time. */
+const IDS_RETENTION_MS = 600_000;
+const IDS_RETAINED_BYTES = 1024 * 1024;
 
 /**
  * Returns the layers that stay. The next one holds all changes since the last of them, so the
@@ -33,15 +39,24 @@ export function keptLayers(layers: readonly Layer[], number: number): readonly L
   return [bottom, ...upper.slice(0, kept + 1)];
 }
 
+/** Whether to save a keyspace's idempotency keys anew, because many files or expired ones pile up. */
+export function areIdsOutdated(
+  { ids = [], idsTime = 0 }: Pick<PointKeyspace, "ids" | "idsTime">,
+  time: number,
+): boolean {
+  const isLarge = ids.reduce((sum, { bytes }) => sum + bytes, 0) > IDS_RETAINED_BYTES;
+  return ids.length >= IDS_FILES_MAX || (isLarge && Math.abs(time - idsTime) > IDS_RETENTION_MS);
+}
+
 /**
- * Returns the previous point's files that are missing or damaged. All are checked against the
+ * Returns the previous point's files that cannot be read, each with the reason. All are checked against the
  * listing, and each is read back once in a period that grows with their size.
  */
 export async function unusableFiles(
   { storage, folder, objects }: Catalog,
   previous: PointManifest,
   signal: AbortSignal | undefined,
-): Promise<Set<string>> {
+): Promise<Map<string, string>> {
   const files = previous.keyspaces.flatMap(filesOf);
   const work = files.reduce((sum, { bytes }) => sum + bytes / SCRUB_BYTES + 1 / SCRUB_FILES, 0);
   // Powers of two, so that a file does not keep missing its turn as the period changes.
@@ -50,13 +65,20 @@ export async function unusableFiles(
     (previous.number + Number.parseInt(sha256.slice(0, 8), 16)) % period === 0;
   const readBack = async (file: StoredFile) => {
     for await (const _ of readChunks(storage, { ...file, file: folder + file.file }, signal));
-    return true;
   };
-  const unusable = new Set<string>();
+  const unusable = new Map<string, string>();
   for (const file of files) {
-    const isListed = objects.get(file.file) === file.bytes;
-    const isSound = isListed && (!isDue(file) || (await readBack(file).catch(ignoreDamage)));
-    if (!isSound) unusable.add(file.file);
+    const size = objects.get(file.file);
+    const path = storage.locate(folder + file.file);
+    if (size !== file.bytes)
+      unusable.set(
+        file.file,
+        `${path} ${size === undefined ? "is missing" : "has the wrong size"}`,
+      );
+    // Whatever the cause, copying again is safe, while failing would stop all further points.
+    else if (isDue(file))
+      await readBack(file).catch((error: unknown) => unusable.set(file.file, messageOf(error)));
+    signal?.throwIfAborted();
   }
   return unusable;
 }

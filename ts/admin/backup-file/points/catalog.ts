@@ -4,6 +4,8 @@ import { ignoreDamage, type PointManifest, readPoint } from "./manifest.ts";
 import {
   CLUSTER_PREFIX,
   clusterFolder,
+  manifestName,
+  OLDEST_PREFIX,
   POINTS_PREFIX,
   type PointSummary,
   parseManifestName,
@@ -40,16 +42,15 @@ export class Catalog {
     this.signal = signal;
   }
 
-  /** Lists a cluster's objects whose name starts with `prefix`. */
+  /** Lists a cluster's objects. */
   static async of(
     storage: BackupStorage,
     clusterId: string,
     signal: AbortSignal | undefined,
-    prefix = "",
   ): Promise<Catalog> {
     const folder = clusterFolder(clusterId);
     const catalog = new Catalog(storage, folder, signal);
-    for await (const { name, bytes } of storage.list(folder + prefix, { signal }))
+    for await (const { name, bytes } of storage.list(folder, { signal }))
       catalog.add(name.slice(folder.length), bytes);
     return catalog;
   }
@@ -74,15 +75,36 @@ export class Catalog {
     return folder === "" ? storage.location : storage.locate(folder.slice(0, -1));
   }
 
-  /** The points that have not expired, in order. A manifest that was lost is not forgotten. */
+  /** The points that have not expired, in order. */
   get numbers(): number[] {
-    const all = new Set([...this.manifests, ...this.summaries.keys()]);
-    return [...all].filter((number) => number >= this.oldest).sort((a, b) => a - b);
+    return this.numbersFrom(this.oldest);
   }
 
-  /** The highest number in use, or 0. */
-  get last(): number {
-    return this.numbers.at(-1) ?? this.oldest;
+  /** The lowest number above all that are in use. */
+  get next(): number {
+    return (
+      [...this.manifests].reduce((a, b) => Math.max(a, b), this.numbers.at(-1) ?? this.oldest) + 1
+    );
+  }
+
+  /** The points from `first` onward, in order. A manifest that was lost is not forgotten. */
+  numbersFrom(first: number): number[] {
+    const all = new Set([...this.manifests, ...this.summaries.keys()]);
+    return [...all].filter((it) => it >= first && !this.isVoid(it)).sort((a, b) => a - b);
+  }
+
+  /** Whether a number was used up without a point, so that no attempt at it can succeed. */
+  isVoid(number: number): boolean {
+    return this.objects.get(manifestName(number)) === 0 && !this.summaries.has(number);
+  }
+
+  /** Asks the storage for the present value of `oldest`. */
+  async currentOldest(): Promise<number> {
+    const { storage, folder, signal } = this;
+    let oldest = 0;
+    for await (const { name } of storage.list(folder + OLDEST_PREFIX, { signal }))
+      oldest = Math.max(oldest, parseOldestName(name.slice(folder.length))?.number ?? 0);
+    return oldest;
   }
 
   hasManifest(number: number): boolean {
@@ -115,7 +137,7 @@ export class Catalog {
 
   private add(name: string, bytes: number): void {
     this.objects.set(name, bytes);
-    this.oldest = Math.max(this.oldest, parseOldestName(name) ?? 0);
+    this.oldest = Math.max(this.oldest, parseOldestName(name)?.number ?? 0);
     const [number, summary] = [parseManifestName(name), parseSummaryName(name)];
     if (number !== undefined) this.manifests.add(number);
     if (summary !== undefined) this.summaries.set(summary.number, summary);

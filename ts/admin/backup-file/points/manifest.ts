@@ -26,6 +26,8 @@ export interface Layer extends Omit<StoredFile, "name" | "ranges"> {
 export interface PointKeyspace extends Omit<BackupKeyspace, "file" | "sha256"> {
   /** From the bottom up. The first is a full copy. */
   readonly layers: readonly Layer[];
+  /** The time of the point that wrote the first of its `ids`. */
+  readonly idsTime?: number;
 }
 
 /** All that is needed to restore a point. It never refers to another manifest. */

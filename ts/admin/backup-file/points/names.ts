@@ -1,9 +1,9 @@
 /**
  * The names of a cluster's objects. Points are ordered by their numbers, never by a clock.
  *
- * - `points/NUMBER.json`: the manifest. Only one writer can create it.
+ * - `points/NUMBER.json`: the manifest. Only one writer can create it. If empty, the number is void.
  * - `points/NUMBER-….summary`: an empty object whose name saves a listing from reading the manifest.
- * - `points/oldest-NUMBER`: an empty object that expires all lower numbers.
+ * - `points/oldest-NUMBER-TIME`: an empty object that expires all lower numbers.
  * - `data/NUMBER-ATTEMPT-N.entries`: a file that an attempt at that point wrote.
  */
 
@@ -40,15 +40,20 @@ export function manifestName(number: number): string {
 }
 
 export function parseManifestName(name: string): number | undefined {
-  return numberIn(/^points\/(\d{10})\.json$/, name);
+  const match = /^points\/(\d{10})\.json$/.exec(name);
+  return match === null ? undefined : Number(match[1]);
 }
 
-export function oldestName(number: number): string {
-  return `${OLDEST_PREFIX}${padded(number)}`;
+/** Says that all lower numbers expired at a time, in Unix milliseconds. */
+export type Expiry = Pick<PointSummary, "number" | "time">;
+
+export function oldestName({ number, time }: Expiry): string {
+  return `${OLDEST_PREFIX}${padded(number)}-${Math.floor(time)}`;
 }
 
-export function parseOldestName(name: string): number | undefined {
-  return numberIn(/^points\/oldest-(\d{10})$/, name);
+export function parseOldestName(name: string): Expiry | undefined {
+  const match = /^points\/oldest-(\d{10})-(\d+)$/.exec(name);
+  return match === null ? undefined : { number: Number(match[1]), time: Number(match[2]) };
 }
 
 export function summaryName(point: PointSummary): string {
@@ -79,9 +84,4 @@ export function dataName(number: number, attempt: string, file: number): string 
 export function parseDataName(name: string): Pick<PointSummary, "number" | "attempt"> | undefined {
   const match = /^data\/(\d{10})-([\da-f]+)-\d+\.entries$/.exec(name);
   return match === null ? undefined : { number: Number(match[1]), attempt: match[2] as string };
-}
-
-function numberIn(pattern: RegExp, name: string): number | undefined {
-  const match = pattern.exec(name);
-  return match === null ? undefined : Number(match[1]);
 }

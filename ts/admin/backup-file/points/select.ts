@@ -35,7 +35,7 @@ export class SelectedPoint {
   /**
    * Finds the newest point, or the last one up to `time`. Returns `undefined` if there is none at all.
    *
-   * @throws `INVALID_ARGUMENT` if it is unclear which cluster is meant.
+   * @throws `INVALID_ARGUMENT` if it is unclear which cluster or point is meant.
    * @throws `NOT_FOUND` if all points are later than `time`.
    * @throws `BACKUP_DAMAGED` if that point's manifest is damaged. No older one takes its place.
    */
@@ -47,8 +47,14 @@ export class SelectedPoint {
     const all = await Catalog.all(storage, signal);
     const catalog = all.length > 1 ? await chooseCluster(all, selection) : all[0];
     if (catalog === undefined) return undefined;
-    const number = time === undefined ? catalog.last : await numberAt(catalog, time);
+    const number =
+      time === undefined ? (catalog.numbers.at(-1) as number) : await numberAt(catalog, time);
     return new SelectedPoint(catalog, await catalog.read(number));
+  }
+
+  /** The directory or URL that holds the points of its cluster alone. */
+  get location(): string {
+    return this.catalog.location;
   }
 
   /** The manifest that a backup of the same moment would have. It names each top layer's file. */
@@ -96,8 +102,18 @@ export class SelectedPoint {
 
 async function numberAt(catalog: Catalog, time: number): Promise<number> {
   const points = await catalog.points();
-  const found = points.findLast((point) => point.time <= time);
-  if (found !== undefined) return found.number;
+  const exact = points.find((point) => point.time === time);
+  if (exact !== undefined) return exact.number;
+  const found = points.findLast((point) => point.time < time);
+  if (found !== undefined) {
+    if (points.every((it) => it.number > found.number || it.time < time)) return found.number;
+    const candidates = points.filter(
+      (point, at) => point.time < time && (points[at + 1]?.time ?? Infinity) > time,
+    );
+    const choices = candidates.map((it) => `${iso(it.time)} (point ${it.number})`).join(", ");
+    const message = `a clock was set back while the points in ${catalog.location} were written, so ${iso(time)} is ambiguous. Give the exact time of a point, such as ${choices}; higher numbers were written later`;
+    throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  }
   const message = `${catalog.location} has no restore point from ${iso(time)} or before. It has ${spanOf(points)}`;
   throw new RaftKVError("NOT_FOUND", message, { outcome: "not applied" });
 }

@@ -1,7 +1,7 @@
 /** Writes a restore point. */
 
 import { randomBytes } from "node:crypto";
-import { RaftKVError } from "../../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../../base/errors.ts";
 import { HASH_END } from "../../../base/limits.ts";
 import { VERSION } from "../../../base/version.ts";
 import { toBackupError } from "../common.ts";
@@ -18,9 +18,9 @@ import {
 import { fetchChunks, isRetryable } from "../save.ts";
 import { ALL_IDS, saveIds } from "../saved-ids.ts";
 import type { BackupStorage } from "../storage/storage.ts";
-import type { BackupKeyspace, BackupOptions, BackupRange, IdsFile } from "../types.ts";
+import type { BackupKeyspace, BackupOptions, BackupRange } from "../types.ts";
 import { describeRange, KeyspaceWriter } from "../writer.ts";
-import { keptLayers, unusableFiles } from "./base.ts";
+import { areIdsOutdated, keptLayers, unusableFiles } from "./base.ts";
 import { Catalog, describePoint, type RestorePoint } from "./catalog.ts";
 import {
   ignoreDamage,
@@ -31,16 +31,15 @@ import {
   type PointManifest,
   serializePoint,
 } from "./manifest.ts";
-import { dataName, manifestName, OLDEST_PREFIX, summaryName } from "./names.ts";
+import { dataName, manifestName, parseDataName, summaryName } from "./names.ts";
 
 /** Options of `writePoint`. */
 export interface PointOptions extends Pick<BackupOptions, "onProgress" | "signal"> {
   /** Runs right before the point becomes visible, and prevents that by throwing. */
   readonly beforeCommit?: (() => Promise<void>) | undefined;
+  /** Hears of earlier points that cannot be restored, once the new one has replaced their files. */
+  readonly onDamage?: ((warning: RaftKVError) => void) | undefined;
 }
-
-/** Files of a keyspace's idempotency keys, after which a point saves those anew that have not expired. */
-const IDS_FILES_MAX = 32;
 
 /** A keyspace that the cut lacks may hold part of a transaction. */
 class KeyspacesChanged extends Error {}
@@ -71,7 +70,8 @@ class PointWriter {
   private readonly catalog: Catalog;
   private readonly clusterId: string;
   private readonly options: PointOptions;
-  private readonly number: number;
+  private number: number;
+  private damage: RaftKVError | undefined;
   /** The layers that each keyspace builds on. */
   private readonly bases = new Map<string, readonly Layer[]>();
   /** The previous point's keyspaces, if their files of idempotency keys are sound. */
@@ -87,28 +87,64 @@ class PointWriter {
     this.catalog = catalog;
     this.clusterId = clusterId;
     this.options = options;
-    this.number = catalog.last + 1;
+    this.number = catalog.next;
   }
 
   async write(): Promise<RestorePoint> {
+    await this.removeLeftovers();
     await this.chooseBases();
     try {
       const manifest = await this.capture();
       await this.options.beforeCommit?.();
       await this.commit(manifest);
+      if (this.damage !== undefined) this.options.onDamage?.(this.damage);
       return describePoint(manifest, manifest, this.catalog.location);
     } finally {
       await this.discard();
     }
   }
 
+  /**
+   * Removes the files of earlier attempts at this number, which would otherwise pile up while attempts
+   * fail. Their writer may only be paused, so the number is made void first.
+   */
+  private async removeLeftovers(): Promise<void> {
+    const { catalog, number } = this;
+    const { storage, folder } = catalog;
+    const { signal } = this.options;
+    const names = [...catalog.objects.keys()].filter((it) => parseDataName(it)?.number === number);
+    if (names.length === 0) return;
+    const manifest = folder + manifestName(number);
+    const isVoid = await storage.write(manifest, new Uint8Array(0), { signal, ifAbsent: true });
+    if (!isVoid || number < (await catalog.currentOldest())) throw overtaken(number);
+    await storage.remove(
+      names.map((name) => folder + name),
+      { signal },
+    );
+    this.number++;
+  }
+
   /** Expiry relies on a point using no files but its own and those of its direct predecessor. */
   private async chooseBases(): Promise<void> {
     const { catalog, number } = this;
-    if (!catalog.hasManifest(number - 1)) return;
-    const previous = await catalog.read(number - 1).catch(ignoreDamage);
+    let last = catalog.next - 1;
+    while (catalog.isVoid(last)) last--;
+    if (!catalog.numbers.includes(last)) return;
+    const previous = await catalog.read(last).catch((error: unknown) => {
+      this.options.signal?.throwIfAborted();
+      this.damage = damaged(`restore point ${last}`, [messageOf(error)]);
+    });
     if (previous?.hashVersion !== HASH_VERSION) return;
     const unusable = await unusableFiles(catalog, previous, this.options.signal);
+    if (unusable.size > 0) {
+      const first = [...unusable.keys()].reduce(
+        (low, it) => Math.min(low, parseDataName(it)?.number ?? low),
+        last,
+      );
+      const until = new Date(previous.time).toISOString();
+      const points = `restore points ${Math.max(first, catalog.oldest)} to ${last} (${until})`;
+      this.damage = damaged(points, [...unusable.values()]);
+    }
     for (const keyspace of previous.keyspaces) {
       const { name, layers, ids = [] } = keyspace;
       if (!ids.some(({ file }) => unusable.has(file))) this.idBases.set(name, keyspace);
@@ -154,7 +190,7 @@ class PointWriter {
         const { name } = keyspace;
         this.options.onProgress?.({ step: "save", keyspace: name, keys: this.readKeys, done });
       };
-      keyspaces.push(await this.uploadKeyspace(pinned, keyspace, report));
+      keyspaces.push(await this.uploadKeyspace(pinned, keyspace, time, report));
       report(HASH_END);
     }
     return {
@@ -179,6 +215,7 @@ class PointWriter {
   private async uploadKeyspace(
     pinned: BackupSource,
     keyspace: SourceKeyspace,
+    time: number,
     report: (hash: number) => void,
   ): Promise<PointKeyspace> {
     const ranges: OpenedRange[] = [];
@@ -189,7 +226,7 @@ class PointWriter {
       const layer = await this.uploadLayer(pinned, keyspace, ranges, report);
       layers = ranges.some(({ delta }) => delta !== undefined) ? [...layers, layer] : [layer];
     }
-    const ids = await this.uploadIds(keyspace, ranges);
+    const ids = await this.uploadIds(keyspace, ranges, time);
     const keys = sumOf(ranges, "keys");
     const stored = sumOf(layers, "keys");
     return {
@@ -198,7 +235,7 @@ class PointWriter {
       bytes: Math.round(sumOf(layers, "bytes") * (stored === 0 ? 1 : keys / stored)),
       ranges: ranges.map((range) => ({ ...describeRange(range), keys: range.keys })),
       layers,
-      ...(ids.length > 0 && { ids }),
+      ...ids,
     };
   }
 
@@ -206,19 +243,25 @@ class PointWriter {
   private async uploadIds(
     keyspace: SourceKeyspace,
     ranges: readonly OpenedRange[],
-  ): Promise<readonly IdsFile[]> {
+    time: number,
+  ): Promise<Pick<PointKeyspace, "ids" | "idsTime">> {
     const { ids: store } = this.source;
-    if (store === undefined) return [];
-    const { ids: earlier = [], ranges: before = [] } = this.idBases.get(keyspace.name) ?? {};
+    if (store === undefined) return {};
+    const base = this.idBases.get(keyspace.name);
+    const { ids: earlier = [], idsTime = time, ranges: before = [] } = base ?? {};
     const continued = ranges.map((range) => {
       return { ...range, after: before.find((it) => continues(range, it))?.position };
     });
+    // An idle shard expires none.
+    const isIdle = continued.every(({ after, position }) => after?.version === position?.version);
     const isContinued =
-      earlier.length < IDS_FILES_MAX && continued.every(({ after }) => after !== undefined);
+      continued.every(({ after }) => after !== undefined) &&
+      (isIdle || !areIdsOutdated(base ?? {}, time));
     const added = await saveIds(store, keyspace, isContinued ? continued : ranges, (name, chunks) =>
       this.uploadFile({ ...keyspace, name }, (writer) => writer.range(ALL_IDS, chunks)),
     );
-    return isContinued ? [...earlier, ...added] : added;
+    const ids = isContinued ? [...earlier, ...added] : added;
+    return ids.length === 0 ? {} : { ids, idsTime: isContinued ? idsTime : time };
   }
 
   private async uploadLayer(
@@ -273,7 +316,7 @@ class PointWriter {
   }
 
   private async commit(manifest: PointManifest): Promise<void> {
-    const { catalog, number, clusterId } = this;
+    const { catalog, number } = this;
     const { storage, folder } = catalog;
     const { signal } = this.options;
     signal?.throwIfAborted();
@@ -286,11 +329,12 @@ class PointWriter {
         if ((error as RaftKVError).outcome === "not applied") this.unpublished = files;
         throw error;
       });
-    const isOwn = isNew || (await catalog.read(number)).attempt === manifest.attempt;
-    // After a long pause, the number may have been used and expired.
-    const { oldest } = await Catalog.of(storage, clusterId, signal, OLDEST_PREFIX);
+    // A retried request finds its own manifest.
+    const found = isNew ? manifest : await catalog.read(number).catch(ignoreDamage);
+    const isOwn = found?.attempt === manifest.attempt;
     if (!isOwn) this.unpublished = files;
-    if (!isOwn || number < oldest) throw failed(`another writer has added point ${number} first`);
+    // After a long pause, the number may have been used and expired.
+    if (!isOwn || number < (await catalog.currentOldest())) throw overtaken(number);
     // The summary only speeds up listings.
     const summary = folder + summaryName(manifest);
     await storage.write(summary, new Uint8Array(0), { signal }).catch(() => undefined);
@@ -333,6 +377,16 @@ function sumOf<Field extends string>(
   field: Field,
 ): number {
   return items.reduce((sum, item) => sum + item[field], 0);
+}
+
+function damaged(points: string, reasons: readonly string[]): RaftKVError {
+  const more = reasons.length > 1 ? `, and ${reasons.length - 1} more objects are unusable` : "";
+  const message = `${points} cannot be restored in full: ${reasons[0]}${more}. The newest point is sound. Check what changes the destination`;
+  return new RaftKVError("BACKUP_DAMAGED", message);
+}
+
+function overtaken(number: number): RaftKVError {
+  return failed(`another writer has taken the number ${number}`);
 }
 
 function failed(reason: string): RaftKVError {

@@ -79,7 +79,8 @@ export class S3Failure extends Error {
     super(status === undefined ? messageOf(error) : "");
     this.code = /^[\w.]{1,64}$/.test(code) ? code : "Error";
     this.status = status;
-    const isRefusal = status !== undefined && status >= 400 && (status < 500 || status === 507);
+    const isRefusal =
+      status !== undefined && status >= 400 && (status < 500 || [501, 507].includes(status));
     this.isRefused = isRefusal && $metadata?.attempts === 1;
   }
 
