@@ -3,12 +3,14 @@ import { readdirSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
+import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { expirePoints } from "../../../ts/admin/backup-file/points/expire.ts";
 import { writePoint } from "../../../ts/admin/backup-file/points/write.ts";
 import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
+import { IdRestore } from "../../../ts/admin/backup-file/restore-ids.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
 import { openStorage } from "../../../ts/admin/backup-file/storage/open.ts";
-import type { RestoreOptions } from "../../../ts/index.ts";
+import { openStore, type RestoreOptions } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { remoteOf } from "../admin/support/requests.ts";
 import { range } from "../node/listing/support.ts";
@@ -21,11 +23,11 @@ import { sleep } from "../node/support/waiting.ts";
 type Form = "command" | "atomic" | "transaction";
 
 /** Two keyspaces of sums, in which an event adds 1. */
-async function openLedger(form: Form) {
+async function openLedger(form: Form, module = adderModule) {
   const node = await openNode({ admin: { port: 0 } });
   const { kv, fleet } = node;
   const open = (name: string) =>
-    kv.openKeyspace(name, adderModule, null, { maxShards: 4 }, { ordered: true });
+    kv.openKeyspace(name, module, null, { maxShards: 4 }, { ordered: true });
   const [usage, other] = [await open("usage"), await open("other")];
   const feed = (key: string, id: string, keyspace = usage) => {
     if (form === "command") return keyspace.command(key, 1, { id });
@@ -147,7 +149,8 @@ it.each([{ exact: true }, { overwrite: true }])(
     const directory = await save();
     await queue.add("b", { id: "later" });
     await enqueue();
-    await restore(directory, options);
+    const counted = await restore(directory, { ...options, dryRun: true });
+    expect((await restore(directory, options)).keyspaces).toEqual(counted.keyspaces);
     expect(await queue.add("a", { id: "saved" })).toMatchObject({ added: false });
     expect(await queue.add("b", { id: "later" })).toMatchObject({ added: true });
     await enqueue();
@@ -228,6 +231,113 @@ it("saves the ID of the first transaction, which commits as the backup begins", 
   });
   await restore(await save(), { exact: true });
   expect(await applies("a", "first")).toBe(false);
+});
+
+describe.each<Form>(["command", "atomic"])("the ID of a later %s", (form) => {
+  it("is forgotten by the repeat of an interrupted restore", async () => {
+    const { usage, feed, applies, save, restore } = await openLedger(form);
+    await usage.command("a", 1);
+    const directory = await save();
+    await feed("a", "later");
+    await usage.clear();
+    using finishing = vi.spyOn(IdRestore.prototype, "finish");
+    finishing.mockRejectedValueOnce(new Error("killed"));
+    await expect(restore(directory)).rejects.toMatchObject({ outcome: "unknown" });
+    await restore(directory);
+    expect(await applies("a", "later")).toBe(true);
+  });
+
+  it("follows resolveRestoreConflict", async () => {
+    const module = {
+      ...adderModule,
+      resolveRestoreConflict: (_a: number, _b: number, key: string) =>
+        key === "saved" ? ("saved" as const) : ("current" as const),
+    };
+    const [from, to] = [await openLedger(form, module), await openLedger(form, module)];
+    const keys = ["saved", "current"];
+    for (const key of keys) {
+      await from.feed(key, `theirs ${key}`);
+      await to.usage.command(key, 5);
+      await to.feed(key, `own ${key}`);
+    }
+    await to.restore(await from.save());
+    const applied = (whose: string) =>
+      Promise.all(keys.map((key) => to.applies(key, `${whose} ${key}`)));
+    expect([await applied("own"), await applied("theirs")]).toEqual([
+      [true, false],
+      [false, true],
+    ]);
+  });
+
+  it("stays known if its key's saved entry has expired and so replaces nothing", async () => {
+    const module: typeof adderModule = {
+      ...adderModule,
+      command: (count = 0, _size, _key, step, context) => {
+        context.endsAt = context.now + (step === 0 ? 900 : 3_600_000);
+        return [count + step, 1, count + step, 1];
+      },
+    };
+    const { usage, feed, applies, save, restore } = await openLedger(form, module);
+    await usage.command("a", 0);
+    const directory = await save();
+    await feed("a", "later");
+    const { hold } = ClusterTarget.prototype;
+    using holding = vi.spyOn(ClusterTarget.prototype, "hold");
+    holding.mockImplementationOnce(async function (this: ClusterTarget, ...given) {
+      await sleep(1_000);
+      return hold.apply(this, given);
+    });
+    await restore(directory, { overwrite: true });
+    expect([await usage.query("a", null), await applies("a", "later")]).toEqual([1, false]);
+  });
+});
+
+it("keeps the transactions on keys that a lost shard's range retains, and forgets the others", async () => {
+  const { node, usage, feed, applies, restore } = await openLedger("atomic");
+  await node.fleet.admin.split("usage_0");
+  const directory = join(scratchDirectory(), "backup");
+  await node.fleet.admin.backup(directory, { lost: ["usage_0"] });
+  const keys = range(0, 16).map(String);
+  for (const key of keys) await feed(key, key);
+  await restore(directory, { exact: true });
+  const deleted = await Promise.all(
+    keys.map(async (key) => (await usage.query(key, null)) === undefined),
+  );
+  expect(new Set(deleted).size).toBe(2);
+  expect(await Promise.all(keys.map((key) => applies(key, key)))).toEqual(deleted);
+});
+
+it("takes neither a check nor a read outside the prefix for a write", async () => {
+  const { node, save, restore } = await openLedger("atomic");
+  const store = await openStore<number>({ kv: node.kv });
+  await store.setMany([
+    ["open", 1],
+    ["acme", 10],
+  ]);
+  const directory = await save();
+  const pay = () => store.atomic().check("open", 1).increment("acme", 5).commit({ id: "pay" });
+  const look = () =>
+    store.transaction(async (tx) => [await tx.get("open"), await tx.get("acme")], { id: "look" });
+  await pay();
+  expect(await look()).toEqual([1, 15]);
+  const { ids } = await restore(directory, { keyspaces: ["store"], exact: true, prefix: "acme" });
+  expect(ids).toMatchObject({ forgotten: 2, partlyUndone: 0 });
+  expect(await look()).toEqual([1, 10]);
+  await pay();
+  expect(await store.get("acme")).toBe(15);
+});
+
+it("does not bring back a dropped unique index over newer keys", async () => {
+  const { node, save, restore } = await openLedger("command");
+  const indexes = { email: { fields: ["email"], unique: true } } as const;
+  await (await openStore({ kv: node.kv, indexes })).set("ann", { email: "a" });
+  const directory = await save();
+  await node.kv.dropIndex("store", "email");
+  const store = await openStore({ kv: node.kv });
+  await store.set("bob", { email: "a" });
+  await restore(directory, { overwrite: true });
+  await store.set("eve", { email: "a" });
+  expect(await store.get("eve")).toEqual({ email: "a" });
 });
 
 it("names a damaged file of IDs before it writes anything", async () => {

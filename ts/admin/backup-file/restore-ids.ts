@@ -3,19 +3,23 @@
  * in place. Where that cannot be told it stays known, since applying a write twice is the worse error.
  */
 
-import { type KeyIdentity, keyIdentity, Reader, readKey } from "../../base/codec/index.ts";
+import { keyIdentity, Reader, readKey } from "../../base/codec/index.ts";
 import type { Key } from "../../base/codec/key.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
 import { type EntryImage, readEntry } from "../../shard/protocol/entry-codec.ts";
 import {
+  type RecordedKey,
   TRANSACTION_IDS_KEYSPACE,
   type TransactionRecord,
 } from "../../shard/protocol/transaction-record.ts";
+import { DigestSet, partsFor } from "./digest-set.ts";
 import { type IdStore, idPages } from "./id-store.ts";
-import type { KeyspaceSides } from "./keyspace-sides.ts";
+import { digestOfKey, type KeyspaceSides } from "./keyspace-sides.ts";
 import type { OpenedBackup } from "./open.ts";
 import {
+  type ClusterDescription,
   describeKeyspace,
   type EntryChunk,
   type Registration,
@@ -23,12 +27,11 @@ import {
   type TargetKeyspace,
 } from "./ports.ts";
 import { tombstones } from "./prune.ts";
+import { RestoredKeys } from "./restored-keys.ts";
 import { isKnown, savedIds } from "./saved-ids.ts";
 import { scanEntries } from "./scan.ts";
-import type { RestoredIds, RestoreOptions } from "./types.ts";
+import type { BackupKeyspace, RestoredIds, RestoreOptions } from "./types.ts";
 
-/** Transaction IDs that one request deletes. */
-const DELETED_IDS_MAX = 1_000;
 const NO_REPLY = new Uint8Array(0);
 
 /** A keyspace that is being restored. Only in a dry run can it be missing from the cluster. */
@@ -37,16 +40,31 @@ export interface RestoredPair {
   readonly into: TargetKeyspace | undefined;
 }
 
-/** A transaction that the backup lacks, and that wrote to a restored keyspace. */
-interface LaterTransaction {
-  readonly id: Pick<EntryImage, "key" | "identity" | "hash" | "fingerprint">;
-  readonly written: readonly (readonly [keyspace: string, key: Key])[];
+/** An existing keyspace, with packed pages of the IDs that were stored since the backup. */
+interface Affected {
+  readonly into: TargetKeyspace;
+  readonly keys: RestoredKeys;
+  readonly commands: Uint8Array[];
 }
 
+/** A transaction that the backup lacks, with the keys of its record. */
+type LaterTransaction = readonly [
+  id: Key,
+  written: readonly RecordedKey[],
+  read: readonly RecordedKey[],
+];
+
+/** Whether the restore has undone the writes to a key. */
+type IsUndone = (keys: RestoredKeys, key: Key) => boolean;
+
+const IS_MISSING: IsUndone = (keys, key) => keys.isMissing(key);
+const IS_RESTORED: IsUndone = (keys, key) => keys.isRestored(key);
+
 /**
- * `plan` decides what to forget before the first key is written, so that no write which follows the
- * restore of its key loses its ID. `apply` runs after the last, so that a restore which is abandoned
- * forgets nothing.
+ * `plan` collects the later IDs before the first key is written, so that no write which follows the
+ * restore of its key loses its ID. Those of keys that a plain restore finds missing go in `begin`,
+ * since a repeat could not tell them. All others go in `finish`, so that a restore which is abandoned
+ * forgets no write that is in place.
  */
 export class IdRestore {
   readonly counts: { -readonly [Field in keyof RestoredIds]: number } = {
@@ -58,9 +76,9 @@ export class IdRestore {
   private readonly target: RestoreTarget;
   private readonly options: RestoreOptions;
   private readonly pairs: readonly RestoredPair[];
-  /** Encoded pages of IDs to forget, which take much less memory than decoded ones. */
-  private readonly undoneCommands = new Map<TargetKeyspace, Uint8Array[]>();
-  private undoneTransactions: LaterTransaction[] = [];
+  private readonly affected = new Map<string, Affected>();
+  /** Encoded pages of `LaterTransaction`s, which take much less memory than decoded ones. */
+  private readonly transactions: Uint8Array[] = [];
   private transactionIds: Registration | undefined;
 
   constructor(
@@ -76,65 +94,51 @@ export class IdRestore {
   }
 
   /** Changes nothing. @throws `UPGRADE_REQUIRED` */
-  async plan(): Promise<void> {
-    const { servesIds, keyspaces } = await this.target.source.describe();
+  async plan({ servesIds, keyspaces }: ClusterDescription): Promise<void> {
+    const { pairs, target, affected } = this;
     if (servesIds !== true) {
       // A cluster with a member of 0.4.0 stores IDs without their keys or versions.
-      if (this.pairs.every(({ sides }) => sides.saved.ids === undefined)) return;
+      if (pairs.every(({ sides }) => sides.saved.ids === undefined)) return;
       const message =
         "the backup's idempotency keys cannot be restored while some nodes run an older raft-kv. Upgrade them first";
       throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
     }
-    this.transactionIds = keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
-    const transactions = await this.laterTransactions();
-    const undone = new Map<string, Set<KeyIdentity>>();
-    for (const { sides, into } of this.pairs) {
-      if (into === undefined) continue;
-      const keys = new Set<KeyIdentity>();
-      const consider = (key: Key) => sides.isSelected(key) && keys.add(keyIdentity(key));
-      for (const { written } of transactions)
-        for (const [keyspace, key] of written) if (keyspace === into.name) consider(key);
-      const pages = await this.laterCommands(sides, into, consider);
-      const restored = await restoredAmong(keys, sides, into);
-      undone.set(into.name, restored);
-      const select = (entries: Uint8Array) => {
-        const ids = unpackIds(entries).filter((id) => restored.has(keyIdentity(keyOf(id))));
-        this.counts.forgotten += ids.length;
-        return ids.length === 0 ? [] : [packIds(ids)];
-      };
-      this.undoneCommands.set(into, pages.flatMap(select));
+    for (const { sides, into } of pairs) {
+      // Backups of 0.4.0 have no positions, and may lack the IDs of transactions that they hold.
+      const { ranges } = sides.saved;
+      const isComplete =
+        ranges.some((it) => it.position) && ranges.every((it) => it.position ?? it.lost);
+      if (into === undefined || !isComplete) continue;
+      const keys = new RestoredKeys(sides, into, target);
+      affected.set(into.name, {
+        into,
+        keys,
+        commands: await this.laterCommands(sides.saved, into, keys),
+      });
     }
-    const isUndone = ([keyspace, key]: readonly [string, Key]) =>
-      undone.get(keyspace)?.has(keyIdentity(key)) === true;
-    const affected = transactions.filter(({ written }) => written.some(isUndone));
-    this.undoneTransactions = affected.filter(({ written }) => written.every(isUndone));
-    this.counts.forgotten += this.undoneTransactions.length;
-    this.counts.partlyUndone = affected.length - this.undoneTransactions.length;
+    this.transactionIds = keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
+    await this.collectTransactions();
+    for (const { sides } of pairs) {
+      const hasSavedIds = (sides.saved.ids ?? this.savedTransactions) !== undefined;
+      await affected.get(sides.name)?.keys.beforeWriting(hasSavedIds);
+    }
   }
 
-  /** Forgets the IDs of undone writes, then adds the saved ones. A dry run only counts. */
-  async apply(): Promise<void> {
-    const { target, transactionIds, undoneTransactions } = this;
-    const { dryRun, signal } = this.options;
-    const write = async (into: Registration | undefined, ids: readonly CommandId[]) => {
-      signal?.throwIfAborted();
-      if (dryRun || into === undefined || ids.length === 0) return;
-      await this.store.write({ name: into.name, number: into.number }, ids);
-    };
-    for (const [into, pages] of this.undoneCommands)
-      for (const page of pages) await write(into, unpackIds(page));
+  /** Runs right before the first write. Like `finish`, it only counts in a dry run. */
+  async begin(): Promise<void> {
+    if (!this.options.overwrite) await this.forget(IS_MISSING);
+  }
+
+  /** Runs after the last write: forgets the IDs of the other undone writes, then adds the saved ones. */
+  async finish(): Promise<void> {
+    for (const { keys } of this.affected.values()) await keys.afterWriting();
+    this.counts.partlyUndone = await this.forget(IS_RESTORED, IS_MISSING);
     for (const { sides, into } of this.pairs)
       for await (const page of savedIds(sides.saved, (file) => this.backup.chunks(file))) {
-        const ids = page.filter((id) => sides.isSelected(keyOf(id)));
+        const ids = page.filter((id) => this.hasSavedState([sides.name, keyOf(id)]));
         this.counts.saved += ids.length;
-        await write(into, ids);
+        await this.write(into, ids);
       }
-    for (let at = 0; !dryRun && at < undoneTransactions.length; at += DELETED_IDS_MAX) {
-      const { entries } = tombstones(
-        undoneTransactions.slice(at, at + DELETED_IDS_MAX).map(({ id }) => id),
-      );
-      await target.place(transactionIds as Registration, entries, { overwrite: true, exact: true });
-    }
     await this.addSavedTransactions();
   }
 
@@ -142,65 +146,121 @@ export class IdRestore {
     return this.target.source.ids as IdStore;
   }
 
-  private get savedTransactions() {
+  private get savedTransactions(): BackupKeyspace | undefined {
     return this.backup.view.keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
   }
 
-  /** Collects the IDs stored since the backup, without their replies, if `consider` accepts their keys. */
+  private hasSavedState([keyspace, key]: RecordedKey): boolean {
+    const isSelected = this.pairs.some(
+      ({ sides }) => sides.name === keyspace && sides.isSelected(key),
+    );
+    return isSelected && this.affected.get(keyspace)?.keys.isKept(key) !== true;
+  }
+
+  private async write(into: Registration | undefined, ids: readonly CommandId[]): Promise<void> {
+    this.options.signal?.throwIfAborted();
+    if (this.options.dryRun || into === undefined || ids.length === 0) return;
+    await this.store.write({ name: into.name, number: into.number }, ids);
+  }
+
+  /** Skips the IDs that `wasUndone` has selected before. Returns the number of partly undone transactions. */
+  private async forget(isUndone: IsUndone, wasUndone: IsUndone = () => false): Promise<number> {
+    const { affected, counts, target } = this;
+    for (const { into, keys, commands } of affected.values())
+      for (const page of commands) {
+        const ids = unpackIds(page).filter(
+          (id) => isUndone(keys, keyOf(id)) && !wasUndone(keys, keyOf(id)),
+        );
+        counts.forgotten += ids.length;
+        await this.write(into, ids);
+      }
+    const on =
+      (test: IsUndone) =>
+      ([keyspace, key]: RecordedKey) => {
+        const keys = affected.get(keyspace)?.keys;
+        return keys !== undefined && test(keys, key);
+      };
+    const isWhole = ([, written, read]: LaterTransaction, test: IsUndone) =>
+      written.length > 0 ? written.every(on(test)) : read.some(on(test));
+    let partlyUndone = 0;
+    for (const page of this.transactions) {
+      const all = decodeValue(page) as LaterTransaction[];
+      const undone = all.filter((it) => isWhole(it, isUndone) && !isWhole(it, wasUndone));
+      partlyUndone += all.filter((it) => it[1].some(on(isUndone)) && !isWhole(it, isUndone)).length;
+      counts.forgotten += undone.length;
+      if (this.options.dryRun || undone.length === 0) continue;
+      // The cluster hashes the keys again.
+      const { entries } = tombstones(
+        undone.map(([key]) => ({ key, identity: keyIdentity(key), hash: 0, fingerprint: 0 })),
+      );
+      await target.place(this.transactionIds as Registration, entries, {
+        overwrite: true,
+        exact: true,
+      });
+    }
+    return partlyUndone;
+  }
+
+  /** Collects the IDs stored since the backup on the selected keys, without their replies. */
   private async laterCommands(
-    { saved }: KeyspaceSides,
+    saved: BackupKeyspace,
     into: TargetKeyspace,
-    consider: (key: Key) => unknown,
+    keys: RestoredKeys,
   ): Promise<Uint8Array[]> {
     const pages: Uint8Array[] = [];
     for (const { start, end, position } of saved.ranges) {
       if (position === undefined) continue;
       for await (const ids of idPages(this.store, into, { start, end, after: position })) {
         this.options.signal?.throwIfAborted();
-        const selected = ids.filter((id) => isKnown(id) && consider(keyOf(id)));
+        const selected = ids.filter((id) => isKnown(id) && keys.consider(keyOf(id)));
         pages.push(packIds(selected.map(([key, name]) => [key, name, NO_REPLY])));
       }
     }
     return pages;
   }
 
-  private async laterTransactions(): Promise<LaterTransaction[]> {
-    const { transactionIds, savedTransactions } = this;
-    // Backups of 0.4.0 have no positions, and may lack the IDs of transactions that they hold.
-    const complete = this.pairs.filter(({ sides }) =>
-      sides.saved.ranges.every((it) => it.position),
-    );
-    const names = new Set(complete.map(({ into }) => into?.name));
-    if (transactionIds === undefined || names.size === 0) return [];
-    if (savedTransactions?.ranges.some(({ lost }) => lost)) return [];
-    const saved = new Set<KeyIdentity>();
-    for await (const chunk of savedTransactions ? this.backup.chunks(savedTransactions) : [])
-      for (const [{ identity }] of entriesOf(chunk)) saved.add(identity);
-    const later: LaterTransaction[] = [];
-    for await (const page of scanEntries(this.target.source, transactionIds, this.options.signal))
-      for (const { key, identity, hash, fingerprint, value } of page.entries) {
-        const { written = [] } = value as TransactionRecord;
-        if (saved.has(identity) || !written.some(([keyspace]) => names.has(keyspace))) continue;
-        later.push({ id: { key, identity, hash, fingerprint }, written });
+  /** Reads the saved and the current records once for each part of the saved IDs that fits in memory. */
+  private async collectTransactions(): Promise<void> {
+    const { transactionIds, savedTransactions, affected } = this;
+    if (transactionIds === undefined || affected.size === 0) return;
+    if (savedTransactions?.ranges.some(({ lost }) => lost)) return;
+    const consider = ([keyspace, key]: RecordedKey) => affected.get(keyspace)?.keys.consider(key);
+    for (const isInPart of partsFor(savedTransactions?.keys ?? 0)) {
+      const saved = new DigestSet();
+      for await (const chunk of savedTransactions ? this.backup.chunks(savedTransactions) : [])
+        for (const digest of entriesOf(chunk).map(([it]) => digestOfKey(it)))
+          if (isInPart(digest)) saved.add(digest);
+      for await (const page of scanEntries(
+        this.target.source,
+        transactionIds,
+        this.options.signal,
+      )) {
+        const later = page.entries.flatMap((entry): LaterTransaction[] => {
+          const digest = digestOfKey(entry);
+          if (!isInPart(digest) || saved.has(digest)) return [];
+          const { written = [], read = [] } = entry.value as TransactionRecord;
+          const selected = [...written, ...read].filter(consider);
+          return selected.length === 0 ? [] : [[entry.key as Key, written, read]];
+        });
+        if (later.length > 0) this.transactions.push(encodeValue(later));
       }
-    return later;
+    }
   }
 
-  /** Adds the IDs of the saved transactions that wrote to a restored key. */
+  /** Adds the IDs of the saved transactions that used a restored key. */
   private async addSavedTransactions(): Promise<void> {
-    const { target, savedTransactions, pairs } = this;
+    const { target, savedTransactions } = this;
     const { as, keyspaces, dryRun, signal } = this.options;
     // The writes in a copy say nothing about the original.
     if (savedTransactions === undefined || as !== undefined) return;
     const takesAll = keyspaces?.includes(TRANSACTION_IDS_KEYSPACE) === true;
-    const isRestored = ([keyspace, key]: readonly [string, Key]) =>
-      pairs.some(({ sides }) => sides.name === keyspace && sides.isSelected(key));
     let into: Registration | undefined;
     for await (const chunk of this.backup.chunks(savedTransactions)) {
       signal?.throwIfAborted();
       const selected = entriesOf(chunk).filter(([{ value }]) => {
-        const { written = [] } = value as TransactionRecord;
-        return takesAll || written.length === 0 || written.some(isRestored);
+        const { written = [], read = [] } = value as TransactionRecord;
+        const used = [...written, ...read];
+        return takesAll || used.length === 0 || used.some((it) => this.hasSavedState(it));
       });
       this.counts.saved += selected.length;
       if (dryRun || selected.length === 0) continue;
@@ -209,25 +269,6 @@ export class IdRestore {
       await target.place(into, entries, { overwrite: false, keepExisting: true });
     }
   }
-}
-
-/** Those of the selected keys that the restore returns to their saved state. */
-async function restoredAmong(
-  keys: Set<KeyIdentity>,
-  sides: KeyspaceSides,
-  into: TargetKeyspace,
-): Promise<Set<KeyIdentity>> {
-  const { exact, overwrite } = sides.options;
-  // A queue that is overwritten also discards the jobs that the backup lacks.
-  if (keys.size === 0 || exact || (overwrite && into.needsMarks)) return keys;
-  const restored = new Set<KeyIdentity>();
-  for await (const entries of sides.savedEntries())
-    for (const { identity } of entries) if (keys.has(identity)) restored.add(identity);
-  if (overwrite || restored.size === 0) return restored;
-  // Without `overwrite`, only missing keys are written.
-  for await (const entries of sides.currentEntries(into))
-    for (const { identity } of entries) restored.delete(identity);
-  return restored;
 }
 
 function keyOf([key]: CommandId): Key {

@@ -1,12 +1,14 @@
 /** Restores a backup. */
 
 import { RaftKVError } from "../../base/errors.ts";
+import { checkIndexes } from "../../base/indexes/definition.ts";
 import { ABANDON_ADVICE, toBackupError } from "./common.ts";
 import { KeyspaceRestore } from "./keyspace-restore.ts";
 import { KeyspaceSides } from "./keyspace-sides.ts";
 import { type OpenedBackup, withBackup } from "./open.ts";
 import type { RestoreTarget, TargetKeyspace, WantedKeyspace } from "./ports.ts";
-import { IdRestore } from "./restore-ids.ts";
+import { surplusKeys } from "./prune.ts";
+import { IdRestore, type RestoredPair } from "./restore-ids.ts";
 import { checkPart, selectSaved, wantedFor } from "./restore-scope.ts";
 import type { BackupProgress, RestoreOptions, RestoreView } from "./types.ts";
 
@@ -52,11 +54,12 @@ export async function restoreOpened(
       saved.map((it) => wantedFor(it, options)),
       options,
     );
+    const cluster = await target.source.describe();
     const pairs = saved.map((keyspace) => {
       const into = registered.find(({ name }) => name === (options.as ?? keyspace.name));
-      // Overwriting a queue discards its newer keys, which a dry run must count.
-      const own =
-        dryRun && options.overwrite && into?.needsMarks ? { ...options, exact: true } : options;
+      // A queue's newer keys would contradict the saved ones. With a member of 0.4.0, a mark discards them.
+      const isWhole = options.overwrite && into?.needsMarks && cluster.servesIds;
+      const own = isWhole ? { ...options, exact: true } : options;
       const sides = new KeyspaceSides(backup, keyspace, target.source, own, into?.now);
       return { sides, into };
     });
@@ -68,20 +71,25 @@ export async function restoreOpened(
       restores.filter(({ needsCheck }) => needsCheck),
     );
     await run("unique", restores);
-    await ids.plan();
+    await ids.plan(cluster);
     signal?.throwIfAborted();
     if (dryRun) {
       await run("delete", restores);
-      await ids.apply();
+      await ids.begin();
+      await ids.finish();
     } else {
+      const indexed = await Promise.all(
+        wanted.map((it, at) => withSafeIndexes(it, pairs[at] as RestoredPair)),
+      );
       isBegun = true;
       // Only now, so that a restore that conflicts adds no index to an existing keyspace.
-      if (wanted.some(({ indexes }) => indexes !== undefined)) await target.begin(wanted);
+      if (indexed.some(({ indexes }) => indexes !== undefined)) await target.begin(indexed);
       await target.hold(registered, "restore");
       for (const restore of restores) await restore.mark("start");
+      await ids.begin();
       await run("delete", restores);
       await run("place", restores);
-      await ids.apply();
+      await ids.finish();
       for (const restore of restores) await restore.mark("finish");
       await target.release(registered, "restore");
     }
@@ -119,6 +127,22 @@ async function prepare(
     prefix !== undefined && existing.some((it) => it.name === name && it.needsCheck);
   const wanted = all.map((it) => (isShared(it) ? withoutIndexes(it) : it));
   return { wanted, registered: dryRun ? existing : await target.begin(all.map(withoutIndexes)) };
+}
+
+/** Leaves out a dropped unique index if keys stay that the backup lacks, since they may violate it. */
+async function withSafeIndexes(
+  wanted: WantedKeyspace,
+  { sides, into }: RestoredPair,
+): Promise<WantedKeyspace> {
+  const all = Object.entries(wanted.indexes ?? {});
+  const safe = all.filter(([name, index]) => {
+    const isUnique = checkIndexes({ [name]: index }).some(({ unique }) => unique);
+    return !isUnique || into?.uniqueIndexes?.some((it) => it.name === name);
+  });
+  if (safe.length === all.length || sides.options.exact || !into?.needsCheck) return wanted;
+  for await (const _ of surplusKeys(sides.asExact(), into, () => undefined))
+    return { ...wanted, indexes: safe.length > 0 ? Object.fromEntries(safe) : undefined };
+  return wanted;
 }
 
 type Step = Exclude<BackupProgress["step"], "save">;

@@ -37,6 +37,8 @@ export interface PlannedKeyspace {
   readonly rank: number;
   /** Its keys and arguments are not compared when a transaction is repeated with an id. */
   readonly generatesCalls?: boolean | undefined;
+  /** Recognizes a command that never changes its key. */
+  readonly isCheck?: ((argument: unknown) => boolean) | undefined;
 }
 
 /** Why a transaction failed on a shard. */

@@ -1,7 +1,7 @@
 /** Runs one-shot and interactive transactions to their end, over any number of attempts. */
 import { createHash } from "node:crypto";
 import type { Key } from "../../base/codec/key.ts";
-import { encodeValue } from "../../base/codec/value.ts";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { type ErrorCode, type Outcome, RaftKVError, withoutStack } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
@@ -152,13 +152,10 @@ abstract class TransactionRun {
     const { idKey } = this;
     if (idKey === undefined) return { keys };
     const recordIds = () => {
-      const changed = keys.filter(
-        ({ read, operations }) => read?.isWrite || operations.some(([isCommand]) => isCommand),
-      );
-      const written = (changed.length > 0 ? changed : keys).map(
-        ({ keyspace, key }) => [keyspace.name, key] as const,
-      );
-      const record: TransactionRecord = { checksum: this.checksum(), result: result(), written };
+      const named = ({ keyspace, key }: PlannedKey) => [keyspace.name, key] as const;
+      const written = keys.filter(mayWrite).map(named);
+      const used = written.length > 0 ? { written } : { read: keys.map(named) };
+      const record: TransactionRecord = { checksum: this.checksum(), result: result(), ...used };
       idKey.operations = [[true, encodeValue(record)]];
     };
     return { keys: [...keys, idKey], recordIds };
@@ -581,4 +578,10 @@ function isModuleFailure(error: unknown): error is RaftKVError {
 
 function isCommandFailure(error: unknown): boolean {
   return hasCode(error, "COMMAND_FAILED") || hasCode(error, "INVALID_TERM");
+}
+
+function mayWrite({ keyspace: { isCheck }, read, operations }: PlannedKey): boolean {
+  const writes = ([isCommand, argument]: Operation) =>
+    isCommand && !isCheck?.(decodeValue(argument));
+  return read?.isWrite === true || operations.some(writes);
 }

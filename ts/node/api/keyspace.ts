@@ -731,7 +731,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     checks?.[isCommand ? "commands" : "queries"].check(arg);
     const settings = endpoint.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
     const rank = DURABILITY_RANK[settings?.durability ?? "fsync"];
-    return { name, number, rank, generatesCalls: module?.generatesCalls };
+    return { name, number, rank, generatesCalls: module?.generatesCalls, isCheck: module?.isCheck };
   }
 
   /** @internal Whether `planCall` can be used without `afterShardLookup`. */

@@ -63,6 +63,7 @@ const FIELDS = new Map<unknown, { required: readonly string[]; optional: readonl
 export const storeModule: ValuePerKey<unknown, Key, StoreCommand, unknown, StoreQuery, unknown> = {
   kind: "store",
   builtInVersion: 1,
+  isCheck: (command) => (command as StoreCommand | null)?.type === "check",
   valueQuery: "get",
   readsLocally: true,
   asPut(key, command) {

@@ -123,6 +123,8 @@ export interface ValuePerKey<
   asPut?(key: Key, arg: Command): Put<Value> | undefined;
   /** @internal Keys and arguments are generated, so a repeated transaction has other ones. */
   readonly generatesCalls?: boolean | undefined;
+  /** @internal Recognizes a command that never changes its key. */
+  readonly isCheck?: ((argument: unknown) => boolean) | undefined;
   /**
    * With `localReads`, a follower answers queries only while its module has the same version as the
    * leader's. Change it when a release changes the results of queries. Default: a hash of the

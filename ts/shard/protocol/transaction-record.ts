@@ -9,9 +9,10 @@ export interface TransactionRecord {
   /** Identifies an atomic operation's calls. Empty for an interactive transaction. */
   readonly checksum: string;
   readonly result: unknown;
-  /**
-   * The keys that it wrote, by which a restore knows whether it undid them. If there are none, those
-   * that it read, since it may decide otherwise once they are restored. 0.4.0 omits this.
-   */
-  readonly written?: readonly (readonly [keyspace: string, key: Key])[];
+  /** The keys that it wrote, by which a restore knows whether it undid them. 0.4.0 omits this. */
+  readonly written?: readonly RecordedKey[];
+  /** Instead, if it wrote none: the keys that it read. It may decide otherwise once one is restored. */
+  readonly read?: readonly RecordedKey[];
 }
+
+export type RecordedKey = readonly [keyspace: string, key: Key];
