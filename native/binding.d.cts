@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (27146f74d9e64352) by `npm run build`. Private.
+// Generated from crates/addon/src (a3b38ac3f66f8ce1) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -281,6 +281,8 @@ export declare class NativeEngine {
   nextPage(group: number, cursor: NativeShardCursor, maxBytes: number): Buffer | null | Promise<Buffer | null>
   /** Pins the local replicas of distinct groups at one instant. Returns null if any is missing. */
   pinShards(groups: Array<number>): NativeShardView[] | null
+  /** Keeps the groups' new entries queued for `milliseconds`. Pass 0 to end that early. */
+  holdProposals(groups: Array<number>, milliseconds: number): void
   /**
    * Estimates the memory that a view does not share with the next `newer` view of its group, or
    * without one with the replica.

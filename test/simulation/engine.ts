@@ -36,6 +36,7 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
   private readonly held = new Set<number>();
 
   readonly pinShards = noSnapshotReads;
+  readonly holdProposals = noSnapshotReads;
   readonly bytesRetained = noSnapshotReads;
   readonly viewRecord = noSnapshotReads;
   readonly viewChunks = noSnapshotReads;

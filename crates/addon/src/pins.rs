@@ -1,6 +1,7 @@
 //! `NativeEngine` methods for pinned views of shards, which serve snapshot reads.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use napi::Env;
 use napi::bindgen_prelude::{Buffer, Object};
@@ -64,6 +65,18 @@ impl NativeEngine {
             shard: Mutex::new(Some(Arc::new(shard))),
         };
         Ok(shards.map(|shards| shards.into_iter().zip(groups).map(view).collect()))
+    }
+
+    /// Keeps the groups' new entries queued for `milliseconds`. Pass 0 to end that early.
+    #[napi(catch_unwind)]
+    pub fn hold_proposals(&self, groups: Vec<f64>, milliseconds: f64) -> Result<()> {
+        let groups = groups.into_iter().map(|group| id("group", group));
+        let groups = groups.collect::<Result<Vec<_>>>()?;
+        let duration = Duration::from_millis(integer("milliseconds", milliseconds, ID_MAX)?);
+        self.delivery.with_engine(|engine| {
+            engine.hold_proposals(&groups, duration);
+            Ok(())
+        })
     }
 
     /// Estimates the memory that a view does not share with the next `newer` view of its group, or

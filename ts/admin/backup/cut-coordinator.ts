@@ -53,6 +53,7 @@ type PinStep<Range> = (
   cut: string,
   node: number,
   plan: readonly PlannedRange[],
+  shards: readonly LedShard[],
 ) => Promise<Range[]>;
 
 /**
@@ -62,7 +63,8 @@ type PinStep<Range> = (
  * 2. Once all have done so, each is pinned.
  * 3. Once all are pinned, each confirms that its pause has held, and resumes.
  *
- * Any failure starts the cut over. Single-key commands and single-shard transactions never wait.
+ * Any failure starts the cut over. Single-key commands and single-shard transactions never wait for
+ * a backup. A snapshot holds them back from step 2 to step 3.
  */
 export class CutCoordinator implements CutSource {
   private readonly ports: AdminPorts;
@@ -78,7 +80,9 @@ export class CutCoordinator implements CutSource {
       this.ports.checkFollows();
       const begun = performance.now();
       try {
-        return await this.attempt(keyspaces, "backup", (...step) => this.pin(...step));
+        return await this.attempt(keyspaces, "backup", (cut, node, plan) =>
+          this.pin(cut, node, plan),
+        );
       } catch (error) {
         if (!(error instanceof RaftKVError) || error.action !== "retry") throw error;
         if (deadline.isOver()) throw this.explain(error);
@@ -97,9 +101,11 @@ export class CutCoordinator implements CutSource {
     this.ports.checkFollows();
     const numbers = new Map(keyspaces.map(({ name, number }) => [name, number]));
     const whole = keyspaces.map((keyspace) => ({ ...keyspace, lost: [] }));
-    return this.attempt(whole, "snapshot", async (cut, node, plan) => {
+    return this.attempt(whole, "snapshot", async (cut, node, plan, shards) => {
       const groups = [...new Set(plan.map(({ group }) => group))];
-      await this.ports.cuts.run(node, "pinViews", cut, groups, holders);
+      // A sole member pins all shards at once, and has no follower that could be ahead of it.
+      const freezes = shards.length > 1 && this.ports.fleet().nodes.size > 1;
+      await this.ports.cuts.run(node, "pinViews", cut, groups, holders, freezes);
       return plan.map(({ shard, group, start, end }) => {
         return { keyspace: numbers.get(shard.keyspace) as number, group, node, start, end };
       });
@@ -173,7 +179,9 @@ export class CutCoordinator implements CutSource {
       if (keyspaces.every(({ lost }) => lost.length === 0)) checkDrained(led.flat(), paused);
       const plan = keyspaces.flatMap((keyspace, at) => planRanges(keyspace, led[at] ?? [], paused));
       const planOf = (node: number) => plan.filter(({ shard }) => shard.node === node);
-      const ranges = await Promise.all(handle.nodes.map((it) => pin(handle.id, it, planOf(it))));
+      const ranges = await Promise.all(
+        handle.nodes.map((it) => pin(handle.id, it, planOf(it), led.flat())),
+      );
       await Promise.all(handle.nodes.map((node) => ports.cuts.run(node, "confirm", handle.id)));
       return { ...handle, ranges: ranges.flat() };
     } catch (error) {

@@ -36,8 +36,16 @@ interface Steps {
   /** Pauses cross-shard transactions and waits for those in flight. */
   pause(cut: string, groups: readonly number[], purpose: Purpose): Promise<PausedShard[]>;
   pin(cut: string, ranges: readonly PinRequest[]): Promise<OpenedScan[]>;
-  /** Pins views for the snapshots of some processes, instead of scans. */
-  pinViews(cut: string, groups: readonly number[], holders: readonly number[]): Promise<void>;
+  /**
+   * Pins views for the snapshots of some processes, instead of scans. With `freezes`, the logs do not
+   * grow from then until `confirm`, so that all nodes' views are of one moment.
+   */
+  pinViews(
+    cut: string,
+    groups: readonly number[],
+    holders: readonly number[],
+    freezes: boolean,
+  ): Promise<void>;
   /** Ends the pause. @throws `NO_LEADER` if it was interrupted on any shard */
   confirm(cut: string): Promise<void>;
   /** Restarts the idle timeout of the pinned scans. */
@@ -59,6 +67,8 @@ interface NodePause {
   readonly times: ReadonlyMap<number, number>;
   readonly timer: NodeJS.Timeout;
   shards: readonly PausedShard[];
+  /** The groups that propose nothing, and the last indexes of their logs. */
+  frozen?: { readonly groups: readonly number[]; ends: readonly number[] } | undefined;
 }
 
 interface ParticipantContext {
@@ -66,7 +76,7 @@ interface ParticipantContext {
   readonly calls: NodeRpc;
   readonly engine: NativeEngine;
   readonly backupScans: BackupScans;
-  readonly settings: { readonly memory: number };
+  readonly settings: { readonly memory: number; readonly electionTimeout: number };
 }
 
 /**
@@ -86,9 +96,13 @@ export class CutParticipant {
       this.pauseOf(cut);
       return this.context.backupScans.pin(cut, ranges);
     },
-    pinViews: async (cut, groups, holders) => {
+    pinViews: async (cut, groups, holders, freezes) => {
+      if (freezes) await this.freeze(this.pauseOf(cut), groups);
       const { times } = this.pauseOf(cut);
-      const requests = groups.map((group) => ({ group, now: times.get(group) as number }));
+      // Expiry up to the log's time is final too, and other readers may have seen it.
+      const timeOf = (group: number) =>
+        Math.max(times.get(group) as number, this.context.engine.shardSummary(group)?.time ?? 0);
+      const requests = groups.map((group) => ({ group, now: timeOf(group) }));
       if (!this.pins.pin(cut, requests, holders)) throw interrupted();
     },
     confirm: (cut) => this.confirm(cut),
@@ -172,8 +186,50 @@ export class CutParticipant {
     }
   }
 
+  /**
+   * Holds back new entries, and waits until those in the logs are applied. The engine ends the hold
+   * by itself, so a frozen process delays writes no longer than a failover would.
+   */
+  private async freeze(pause: NodePause, groups: readonly number[]): Promise<void> {
+    const { engine, host, settings } = this.context;
+    const frozen = { groups, ends: [] as number[] };
+    pause.frozen = frozen;
+    engine.holdProposals(groups, settings.electionTimeout);
+    const drain = async () => {
+      frozen.ends = await this.logEnds(groups);
+      await Promise.all(
+        groups.map((it, at) => host.replica(it)?.applies(frozen.ends[at] as number)),
+      );
+    };
+    const drained = drain().catch(() => ENDED);
+    if ((await within(drained, settings.electionTimeout, undefined)) === ENDED) throw interrupted();
+  }
+
+  /** Ends the hold. Returns whether the logs have not grown during it, which alone ensures safety. */
+  private async thaw(pause: NodePause): Promise<boolean> {
+    if (pause.frozen === undefined) return true;
+    const { groups, ends } = pause.frozen;
+    const current = await this.logEnds(groups).catch((): number[] => []);
+    this.endHold(pause);
+    return ends.every((end, at) => current[at] === end);
+  }
+
+  private endHold(pause: NodePause): void {
+    const { engine } = this.context;
+    if (pause.frozen !== undefined && !engine.isEnding)
+      engine.holdProposals(pause.frozen.groups, 0);
+    pause.frozen = undefined;
+  }
+
+  private logEnds(groups: readonly number[]): Promise<number[]> {
+    const { engine } = this.context;
+    return Promise.all(groups.map(async (group) => (await engine.groupStatus(group)).lastIndex));
+  }
+
   private async confirm(cut: string): Promise<void> {
-    const { holds, shards } = this.pauseOf(cut);
+    const pause = this.pauseOf(cut);
+    const { holds, shards } = pause;
+    if (!(await this.thaw(pause))) throw interrupted();
     await this.confirmLeadership([...holds.keys()]);
     const isIntact = shards.every(({ group, start, end }) => {
       const range = this.rangeOf(group);
@@ -189,6 +245,7 @@ export class CutParticipant {
     if (pause === undefined) return;
     this.pauses.delete(cut);
     clearTimeout(pause.timer);
+    this.endHold(pause);
     for (const hold of pause.holds.values()) hold.release();
   }
 

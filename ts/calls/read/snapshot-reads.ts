@@ -49,7 +49,7 @@ export class SnapshotReadQueue {
     this.send = send;
   }
 
-  /** @throws `NO_LEADER` or `TIMEOUT` if the pin is lost; `SNAPSHOT_EXPIRED` if it grew too large */
+  /** @throws `NO_LEADER` if the pin is lost; `SNAPSHOT_EXPIRED` if it grew too large */
   async read(read: SnapshotRead, timeoutMs: number): Promise<Result> {
     const answer = await new Promise<SnapshotAnswer>((resolve, reject) => {
       this.queued.push({ read, timeoutMs, resolve, reject });
@@ -75,7 +75,9 @@ export class SnapshotReadQueue {
     const reads = batch.map(({ read }) => read);
     this.inFlight++;
     try {
-      const answers = await this.send(reads, Math.max(...batch.map((it) => it.timeoutMs)));
+      // Callers apply their own timeouts. This one decides that the node, and its pins, are lost.
+      const timeoutMs = Math.max(SNAPSHOT_IDLE_MS_MAX, ...batch.map((it) => it.timeoutMs));
+      const answers = await this.send(reads, timeoutMs);
       for (const [at, answer] of answers.entries()) batch[at]?.resolve(answer);
       queued.unshift(...batch.slice(answers.length));
     } catch (error) {

@@ -2,7 +2,7 @@
 import type { SnapshotCut } from "../../admin/backup/cut-coordinator.ts";
 import { isMemberUnavailable, RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
-import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
+import { Deadline, ENDED, pause, within, withinDeadline } from "../../base/flow/deadline.ts";
 import { CUT_PAUSE_MS } from "../../base/limits.ts";
 import {
   asError,
@@ -270,12 +270,15 @@ class SnapshotRun implements PinnedReads {
       throw new RaftKVError("NO_SUCH_KEYSPACE", message, { keyspace });
     }
     const reading = this.snapshots.read(range.node, [id, range.group, request], call);
-    const result = await within(reading, undefined, call.signal).catch((thrown: unknown) => {
-      this.checkUsable();
-      const error = asError(thrown);
-      throw error.code === "NO_LEADER" ? this.lose(error) : error;
-    });
-    if (result === ENDED) throw callError("ABORTED", "not applied", { keyspace });
+    const result = await withinDeadline(reading, totalTimeoutMs(call), call.signal).catch(
+      (thrown: unknown) => {
+        this.checkUsable();
+        const error = asError(thrown);
+        throw error.code === "NO_LEADER" ? this.lose(error) : error;
+      },
+    );
+    if (result === ENDED)
+      throw callError(call.signal?.aborted ? "ABORTED" : "TIMEOUT", "not applied", { keyspace });
     if (!(result instanceof Refusal)) return result;
     if (result.code === "QUERY_FAILED") throw queryError(result, { keyspace });
     throw new RaftKVError("INTERNAL", result.message, { keyspace });

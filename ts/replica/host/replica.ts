@@ -185,6 +185,11 @@ export class Replica {
     return this.confirmed();
   }
 
+  /** Resolves once this leader has applied an entry of its log. */
+  applies(index: number): Promise<void> {
+    return index <= this.applied ? Promise.resolve() : this.applyWaiters.wait(index);
+  }
+
   /** Resolves once a quorum has confirmed this node's leadership, regardless of the lease. */
   confirmed(): Promise<void> {
     if (this.leading) return this.readIndex.wait(this.group);

@@ -1,5 +1,7 @@
 //! Engine methods that pin native shards for snapshot reads.
 
+use std::time::Duration;
+
 use raft_kv_state::Shard;
 
 use crate::api::engine::Engine;
@@ -21,6 +23,11 @@ impl Engine {
         let open: Vec<_> = open.collect::<Option<_>>()?;
         let shards = open.iter().map(|it| it.replica.shard.as_ref());
         NativeShard::pin_all(&shards.collect::<Option<Vec<_>>>()?)
+    }
+
+    /// Keeps the groups' new entries out of their logs for a while. A zero duration ends that.
+    pub fn hold_proposals(&self, groups: &[u32], duration: Duration) {
+        self.0.proposer.hold(groups, duration);
     }
 
     /// The memory that only a pinned view keeps alive, given the next `newer` view of its group or

@@ -1,5 +1,6 @@
 //! The task that proposes or forwards queued commands.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -25,7 +26,7 @@ use crate::raft::{Applied, Callback, Commands, TypeConfig};
 use crate::statistics::Counters;
 use crate::world::{InjectedBugs, spawn};
 
-/// Poll interval for groups blocked by disk backpressure.
+/// Poll interval for groups blocked by disk backpressure or a hold.
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// How long commands wait for a broken pipeline to drain before they are refused.
@@ -50,6 +51,8 @@ pub(crate) struct Proposer {
     pub(super) injected_bugs: InjectedBugs,
     pub(super) pacer: Mutex<Pacer<Source>>,
     listed: Mutex<Vec<Destination>>,
+    /// The groups that propose nothing, and until when.
+    holds: Mutex<BTreeMap<u32, Instant>>,
     work: Notify,
     stopped: AtomicBool,
     batches: AtomicU64,
@@ -74,6 +77,7 @@ impl Proposer {
             injected_bugs,
             pacer: Mutex::new(Pacer::new()),
             listed: Mutex::default(),
+            holds: Mutex::default(),
             work: Notify::new(),
             stopped: AtomicBool::new(false),
             batches: AtomicU64::new(0),
@@ -116,6 +120,21 @@ impl Proposer {
         }
     }
 
+    /// Keeps the groups' new entries queued for a while. A zero duration ends that.
+    pub(crate) fn hold(&self, groups: &[u32], duration: Duration) {
+        let now = Instant::now();
+        let mut holds = self.holds.lock();
+        holds.extend(groups.iter().map(|&group| (group, now + duration)));
+        holds.retain(|_, until| *until > now);
+        drop(holds);
+        self.notify();
+    }
+
+    fn is_held(&self, to: &Destination) -> bool {
+        let until = self.holds.lock().get(&to.queue().group).copied();
+        until.is_some_and(|until| Instant::now() < until)
+    }
+
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::SeqCst);
         self.notify();
@@ -133,7 +152,7 @@ impl Proposer {
             std::mem::swap(&mut listed, &mut *self.listed.lock());
             listed.append(&mut held);
             for to in listed.drain(..) {
-                if waits_for_disk(&to) {
+                if waits_for_disk(&to) || self.is_held(&to) {
                     held.push(to);
                     continue;
                 }

@@ -1,6 +1,7 @@
 /** Snapshots across members and clients, under transactions and failures. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { CutCoordinator } from "../../../../ts/admin/backup/cut-coordinator.ts";
+import { CutParticipant } from "../../../../ts/admin/backup/cut-participant.ts";
 import { SnapshotPins } from "../../../../ts/admin/backup/snapshot-pins.ts";
 import { SNAPSHOT_CALL } from "../../../../ts/calls/read/snapshot-reads.ts";
 import { openStore, type RaftKVNode, type Store } from "../../../../ts/index.ts";
@@ -10,7 +11,7 @@ import { FOUR_SHARDS, range } from "../listing/support.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf, gatewayCoreOf } from "../support/internals.ts";
 import { waitForPlacement } from "../support/placement.ts";
-import { collect, eventually, waitForShards } from "../support/waiting.ts";
+import { collect, eventually, sleep, waitForShards } from "../support/waiting.ts";
 
 const ACCOUNTS = range(0, 40);
 const TOTAL = 100 * ACCOUNTS.length;
@@ -58,6 +59,64 @@ it("totals hold under transfers, and neither side starves the other", async () =
   };
   await Promise.all(stores.flatMap((it) => [write(it), write(it), read(it), read(it)]));
   await eventually("the pins to be freed", () => pinsOf(members) === 0);
+});
+
+it("never shows a write without those that were acknowledged before it", async () => {
+  const { members, stores, remote } = await openBank(2);
+  const names = members.map((node) => coreOf(node).nodeName);
+  const shards = await members[0]!.kv.shards("store");
+  for (const [at, { name }] of shards.entries())
+    await members[0]!.fleet.admin.transferLeader(name, names[at % 2]!).catch(() => undefined);
+  // One member pins late, as if it were distant.
+  const { run } = CutParticipant.prototype;
+  const late = vi.spyOn(CutParticipant.prototype, "run").mockImplementation(async function (
+    this: CutParticipant,
+    ...step
+  ) {
+    if (step[1] === "pinViews" && step[0] === coreOf(members[1]!).nodeId) await sleep(50);
+    return run.apply(this, step);
+  });
+  onTestFinished(() => late.mockRestore());
+  const keys = range(100, 116);
+  let [written, isReading] = [0, true];
+  const writing = (async () => {
+    for (; isReading; written++)
+      await remote.set(keys[written % keys.length]!, written, { retry: 30 });
+  })();
+  try {
+    await eventually("every key to be written", () => written > keys.length);
+    for (const turn of range(0, 9)) {
+      const values = await stores[turn % 3]!.snapshot((view) => view.getMany(keys));
+      const sorted = (values as number[]).sort((a, b) => a - b);
+      expect(sorted).toEqual(range(sorted[0]!, sorted[0]! + keys.length));
+    }
+  } finally {
+    isReading = false;
+    await writing;
+  }
+});
+
+it("a read's timeout voids neither its snapshot nor the reads of another", async () => {
+  const { member, remote } = await openBank(1);
+  const { pins } = coreOf(member).cuts;
+  const read = pins.read.bind(pins);
+  let answer = () => {};
+  const stalled = new Promise<void>((resolve) => {
+    answer = resolve;
+  });
+  vi.spyOn(pins, "read").mockImplementation((...given) => stalled.then(() => read(...given)));
+  let runs = 0;
+  const values = await remote.snapshot((view) =>
+    remote.snapshot(async (other) => {
+      runs++;
+      const hasty = () => view.getMany(range(0, 256), { timeout: 20, retry: 0 });
+      const timeouts = Promise.all(range(0, 5).map(() => expectCode(hasty, "TIMEOUT")));
+      const patient = other.get(0, { timeout: 60_000 });
+      await timeouts.finally(answer);
+      return [await patient, await view.get(1, { timeout: 60_000 })];
+    }),
+  );
+  expect([values, runs]).toEqual([[100, 100], 1]);
 });
 
 it("has an acknowledged transaction, also if it includes only one of its shards", async () => {
