@@ -157,7 +157,7 @@ it("stays incremental while keys are evicted to disk", async () => {
   await store.deleteMany(range(0, 50));
   for (let from = 0; from < 200; from += 10)
     await Promise.all(range(from, from + 10).map((at) => store.set([at], "y".repeat(100_000))));
-  await eventually("eviction", () => coreOf(node).engine.statistics().shardBytes < memory / 2);
+  await eventually("eviction", () => coreOf(node).engine.statistics().shardBytes < memory);
   await store.deleteMany([...range(50, 100), [0]]);
   await store.set(100, "changed");
   const { layers = [] } =

@@ -203,7 +203,7 @@ it("an object that cannot be read does not stop further points", async () => {
   }
 });
 
-it("saves idempotency keys anew once the shards may have expired some", () => {
+it("saves idempotency keys in full again once the shards may have expired some", () => {
   const saved = (bytes: number) => ({
     ids: [{ count: 1, file: "", sha256: "", bytes }],
     idsTime: 0,

@@ -39,7 +39,7 @@ export function keptLayers(layers: readonly Layer[], number: number): readonly L
   return [bottom, ...upper.slice(0, kept + 1)];
 }
 
-/** Whether to save a keyspace's idempotency keys anew, because many files or expired ones pile up. */
+/** Whether to save a keyspace's idempotency keys in full again, because many files or expired ones pile up. */
 export function areIdsOutdated(
   { ids = [], idsTime = 0 }: Pick<PointKeyspace, "ids" | "idsTime">,
   time: number,
