@@ -135,6 +135,14 @@ it("a format 10 directory replays its puts", async () => {
   expect(stored).toEqual([{ at: new Date(0) }, "first", undefined, undefined]);
 });
 
+it("a format 10 directory remembers its last restore point", async () => {
+  const { fleet } = await open(storedDirectory(10));
+  expect((await fleet.admin.status()).restorePoints).toMatchObject({
+    state: "off",
+    last: { keys: 0 },
+  });
+});
+
 it("a format 10 directory keeps its declared indexes", async () => {
   const { kv } = await open(storedDirectory(10));
   const indexed = await kv.openKeyspace("indexed", values);

@@ -10,7 +10,7 @@
  * - `format-7.json.gz` adds an ordered index, intents and commit records, in snapshots and in the log.
  * - `format-8.json.gz` adds feature level 2, and a queue with packed jobs.
  * - `format-9.json.gz` adds feature level 3, and a queue with limits, timeouts and a failure.
- * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, puts, declared indexes, and policies with a kind.
+ * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, puts, declared indexes, policies with a kind, and the record of restore points.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -27,9 +27,11 @@ const [release = "", directory] = process.argv.slice(2);
 async function fill(dataDir) {
   const { connect, createNode, openStore } = await import(pathToFileURL(resolve(release)).href);
   const quick = { statsCollectionInterval: 50, workflowExecutionInterval: 20 };
-  const node = createNode({ dataDir, listen: "127.0.0.1:0", logger: null, ...quick });
+  const backup = { to: `${dataDir}-points`, every: "1w" };
+  const node = createNode({ dataDir, listen: "127.0.0.1:0", logger: null, backup, ...quick });
   await node.fleet.activate("zone");
   await node.kv.init();
+  while (!(await node.fleet.admin.status()).restorePoints?.last) await sleep(50);
   const policy = { maxShards: 4, maxKeysPerShard: 4 };
   const stored = await node.kv.openKeyspace("values", values, null, policy);
   for (const [key, value] of contents) await stored.command(key, { set: value });
@@ -166,7 +168,7 @@ if (directory === undefined) {
   const packed = gzipSync(JSON.stringify(Object.fromEntries(files)), { level: 9 });
   const format = readFileSync(join(written, "format"), "utf8").trim();
   writeFileSync(join(import.meta.dirname, `format-${format}.json.gz`), packed);
-  rmSync(written, { recursive: true });
+  for (const path of [written, `${written}-points`]) rmSync(path, { recursive: true });
 } else {
   await fill(directory);
   process.kill(process.pid, "SIGKILL");

@@ -138,6 +138,43 @@ test("an unfinished restore pauses the points", async () => {
   expect(times.filter((at) => at > heldAt && at < resumedAt)).toEqual([]);
 });
 
+test("untouched groups are no data, and their unfinished restore pauses the points", async () => {
+  const backup = destination();
+  const module = {
+    init: () => 0,
+    command: (_: number, next: number) => [null, next] as [null, number],
+    query: (state: number) => state,
+  };
+  const start = async () => {
+    const node = await openNode({ backup });
+    await node.fleet.addConsensusGroup("numbers", 1, { module });
+    return node;
+  };
+  const old = await start();
+  await old.fleet.command("numbers", 41);
+  await nextPoint(old);
+  await old.close();
+
+  const node = await start();
+  await eventually("the wait", async () => (await statusOf(node))?.state === "waiting for data");
+  const onProgress = ({ step }: BackupProgress) => {
+    if (step === "place") throw new Error("interrupted");
+  };
+  await expect(node.fleet.admin.restore(backup.to, { onProgress })).rejects.toThrow("interrupted");
+  expect(await node.fleet.admin.status()).toMatchObject({
+    problems: [expect.stringContaining("the restore of the consensus group numbers")],
+    restorePoints: { state: "restoring", last: null },
+  });
+  await node.fleet.admin.restore(backup.to);
+  expect(await node.fleet.query("numbers", null)).toBe(41);
+  await nextPoint(node);
+
+  const again = { time: Date.now(), onProgress };
+  await expect(node.fleet.admin.restore(backup.to, again)).rejects.toThrow("interrupted");
+  expect(await node.fleet.admin.abandonRestore()).toEqual(["group:numbers"]);
+  await nextPoint(node);
+});
+
 test("the member of a shared node writes the points", async () => {
   const backup = destination();
   vi.stubEnv("RAFT_KV_BACKUP_TO", backup.to);
@@ -161,6 +198,20 @@ test("an unusable destination is reported once, and stops neither calls nor clos
   const { output } = await raftKv(["status", "--connect", node.fleet.adminAddress as string]);
   expect(output).toMatch(/^backup +failing; no point yet \(every 1 s to .*points\)$/m);
   expect(output).toMatch(/^! node-\w+ could not write a restore point at .*points/m);
+});
+
+test("beside another cluster's points, the CLI restores the cluster's own by time", async () => {
+  const backup = destination();
+  const [own, other] = [
+    await startStore({ backup, admin: { port: 0 } }),
+    await startStore({ backup }),
+  ];
+  await Promise.all([own.store.set("owner", "Ada"), other.store.set("owner", "Alan")]);
+  const [{ time }] = await Promise.all([nextPoint(own.node), nextPoint(other.node)]);
+  await own.store.set("owner", "Grace");
+  const at = ["--connect", own.node.fleet.adminAddress as string, "--json", "--yes"];
+  await json(raftKv(["restore", backup.to, "--time", time, "--exact", ...at]));
+  expect(await own.store.get("owner")).toBe("Ada");
 });
 
 test("the CLI lists the points through the cluster and offline, and verifies one", async () => {

@@ -10,6 +10,7 @@ import { pause } from "../../../ts/base/flow/deadline.ts";
 import {
   applyRestorePointCommand,
   type RestorePointsRecord,
+  withHeldGroups,
 } from "../../../ts/cluster/placement/restore-points.ts";
 import { emptyFleet, type FleetNode } from "../../../ts/cluster/placement/state.ts";
 
@@ -27,6 +28,7 @@ class Cluster {
   record: RestorePointsRecord | undefined;
   isRestoring = false;
   hasData = true;
+  hasGroupState = false;
   hasPointsOfOthers = false;
   writeMs = 100;
   /** The writer of each committed point. */
@@ -61,7 +63,8 @@ class Cluster {
         },
         isRestoring: () => this.isRestoring,
         syncDirectory: async () => undefined,
-        hasData: () => this.hasData,
+        hasKeys: () => this.hasData,
+        hasGroupState: async () => this.hasGroupState,
         hasPointsOfOthers: async () => this.hasPointsOfOthers,
         hasPointSince: async () => !this.blind.has(node),
         write: (signal, beforeCommit) => this.write(node, signal, beforeCommit),
@@ -235,6 +238,19 @@ test("a restore that this member learns of late still prevents the commit", asyn
   cluster.isRestoring = true;
   await pass(10_000);
   expect([cluster.attempts, cluster.points]).toEqual([[1], []]);
+});
+
+test("a restore of groups that begins and ends during a point prevents its commit", async () => {
+  const cluster = new Cluster(1);
+  await pass(10_000);
+  cluster.writeMs = 5_000;
+  await pass(53_000);
+  for (const isHeld of [true, false]) {
+    const command = { type: "holdRestorePoints", groups: [7], isHeld } as const;
+    cluster.record = withHeldGroups(cluster.record as RestorePointsRecord, command);
+  }
+  await pass(10_000);
+  expect([cluster.attempts, cluster.points, cluster.warnings]).toEqual([[1, 1], [1], []]);
 });
 
 test("an empty cluster adds no point to those of another until it has data", async () => {

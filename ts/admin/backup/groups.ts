@@ -13,6 +13,7 @@ import {
 } from "../../cluster/placement/group.ts";
 import { groupOf, savedNameOf } from "../backup-file/group-names.ts";
 import type {
+  BackupSource,
   KeyspaceDescription,
   Registration,
   SourceKeyspace,
@@ -123,6 +124,27 @@ export async function addGroups(
     });
   }
   return inspectGroups(ports, wanted);
+}
+
+/** Whether a command or a restore has given any group a state. */
+export async function hasGroupState(ports: AdminPorts, source: BackupSource): Promise<boolean> {
+  for (const group of describeGroups(ports).groups) {
+    const { reading } = await source.open(group, 0, true);
+    const chunk = await source.next(reading);
+    if (chunk?.isLast !== true) await source.close(reading).catch(() => undefined);
+    if (chunk?.count) return true;
+  }
+  return false;
+}
+
+/** Pauses or resumes the restore points of a cluster that writes them, for these groups' restore. */
+export async function holdPoints(
+  ports: AdminPorts,
+  groups: readonly number[],
+  isHeld: boolean,
+): Promise<void> {
+  if (groups.length === 0 || ports.fleet().restorePoints === undefined) return;
+  await ports.fleetCommand({ type: "holdRestorePoints", groups, isHeld });
 }
 
 function findGroup(ports: AdminPorts, savedName: string): FleetGroup | undefined {

@@ -35,13 +35,16 @@ export interface PointSchedulerPorts {
   readonly lockPeriod: number;
   /** The local copy of the fleet's record. */
   record(): RestorePointsRecord | undefined;
-  /** Whether the sender holds the lock afterwards. @throws `UPGRADE_REQUIRED` */
+  /** Whether the sender holds the lock afterwards. `record` is then up to date. @throws `UPGRADE_REQUIRED` */
   send(command: BeginRestorePoint | ReportRestorePoint): Promise<boolean>;
-  /** Whether the local directory shows an unfinished restore. */
+  /** Whether the local directory or fleet shows an unfinished restore. */
   isRestoring(): boolean;
   /** Brings the local directory up to date. */
   syncDirectory(): Promise<void>;
-  hasData(): boolean;
+  /** Whether any keyspace has a key, as last reported. */
+  hasKeys(): boolean;
+  /** Whether any consensus group of the application has left its initial state. */
+  hasGroupState(signal: AbortSignal): Promise<boolean>;
   hasPointsOfOthers(signal: AbortSignal): Promise<boolean>;
   hasPointSince(time: number, signal: AbortSignal): Promise<boolean>;
   /** The point becomes visible only after `beforeCommit` has resolved. */
@@ -154,9 +157,9 @@ export class PointScheduler {
     // This member's own lock is left from an attempt that has ended, or from its previous run.
     if (record.lockPeriod > 0)
       return record.writer === this.ports.node || unchangedMs >= record.lockPeriod;
-    if (record.isWaitingForData) return this.ports.hasData();
+    if (record.isWaitingForData && this.ports.hasKeys()) return true;
     if (record.failures > 0) return unchangedMs >= this.backoff.delayMs(record.failures - 1);
-    if (record.last === null) return true;
+    if (record.last === null && !record.isWaitingForData) return true;
     // The time of day spans restarts, and the monotonic clock covers a clock that was set back.
     const elapsedMs = Math.max(Date.now() - record.attemptedAt, now - this.seen.attemptedAt);
     return elapsedMs >= this.settings.every;
@@ -201,11 +204,13 @@ export class PointScheduler {
     try {
       await checkNoRestore();
       // A new cluster is probably about to be restored from those points.
-      const isNew = !before?.last && !ports.hasData();
-      if (isNew && (await ports.hasPointsOfOthers(signal))) return { isWaitingForData: true };
+      const mayWait = !before?.last && !ports.hasKeys() && (await ports.hasPointsOfOthers(signal));
+      if (mayWait && !(await ports.hasGroupState(signal))) return { isWaitingForData: true };
       const { id, time, keys, uploadedBytes } = await ports.write(signal, async () => {
         await checkNoRestore();
         await lock.report({});
+        if ((ports.record()?.heldAt ?? 0) > lock.attempt) lock.abandon.abort();
+        signal.throwIfAborted();
       });
       const origin = { to: this.settings.to, node: ports.nodeName };
       const durationMs = Math.round(performance.now() - begunAt);
@@ -287,7 +292,7 @@ class HeldLock {
   /** Set if the attempt was abandoned because the lock could not be kept. */
   loss: RaftKVError | undefined;
   private readonly ports: PointSchedulerPorts;
-  private readonly attempt: number;
+  readonly attempt: number;
   private readonly stopped = new AbortController();
   private cancelExpiry: (() => void) | undefined;
 

@@ -26,7 +26,7 @@ import {
   shardRead,
 } from "../../shard/protocol/requests.ts";
 import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
-import { isSavedGroup } from "../backup-file/group-names.ts";
+import { isSavedGroup, savedNameOf } from "../backup-file/group-names.ts";
 import type {
   PlacedEntries,
   Registration,
@@ -36,9 +36,10 @@ import type {
   WantedKeyspace,
 } from "../backup-file/ports.ts";
 import { needsUpgrade } from "../backup-file/restore-scope.ts";
+import { heldGroups } from "../diagnostics/restore-points.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
-import { addGroups, inspectGroups } from "./groups.ts";
+import { addGroups, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
 import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
@@ -194,7 +195,8 @@ export class ClusterTarget implements RestoreTarget {
   }
 
   async hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
-    // A group is written in one step, so nothing has to wait for its data.
+    // A group is written in one step, so only restore points have to wait.
+    await holdPoints(this.ports, this.groupIds(keyspaces), true);
     const entries = keyspaces
       .filter((it) => !isGroup(it))
       .map((keyspace) => findRegistered(this.ports, keyspace, "restore"));
@@ -213,6 +215,11 @@ export class ClusterTarget implements RestoreTarget {
     });
     if (by === "restore") for (const { name } of held) await this.ports.completeIndexes(name);
     await this.setHolds(held, null);
+    await holdPoints(this.ports, this.groupIds(keyspaces), false);
+  }
+
+  private groupIds(keyspaces: readonly Registration[]): number[] {
+    return keyspaces.filter(isGroup).map((it) => findRegistered(this.ports, it, "restore").number);
   }
 
   /** Ends all holds, accepting the data as it is. Returns the names of their keyspaces. */
@@ -222,7 +229,10 @@ export class ClusterTarget implements RestoreTarget {
     const held = [...ports.directory().keyspaces.values()].filter(({ settings }) => settings.hold);
     for (const keyspace of held) await this.mark(keyspace, "finish");
     await this.setHolds(held, null);
-    return held.map(({ name }) => name).sort();
+    await syncFleet(ports);
+    const groups = heldGroups(ports.fleet());
+    await holdPoints(ports, ports.fleet().restorePoints?.heldGroups ?? [], false);
+    return [...held.map(({ name }) => name), ...groups.map(savedNameOf)].sort();
   }
 
   private async setHolds(

@@ -7,6 +7,7 @@ import {
 } from "../../cluster/placement/restore-points.ts";
 import type { FleetState } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
+import { ABANDON_ADVICE } from "../backup-file/common.ts";
 import { spanText } from "../format.ts";
 import type { RestorePointsView } from "../types.ts";
 import type { BackupReport, DeploymentFindings } from "./deployment.ts";
@@ -21,8 +22,14 @@ export interface RestorePointFacts {
   readonly reports: ReadonlyMap<string, BackupReport>;
   /** Whether every member has answered, so that `reports` has all with the option. */
   readonly isComplete: boolean;
+  /** Whether a restore holds a keyspace. */
   readonly isRestoring: boolean;
   readonly now: number;
+}
+
+/** The names of the existing consensus groups whose restore is unfinished. */
+export function heldGroups({ groups, restorePoints }: FleetState): string[] {
+  return restorePoints?.heldGroups.flatMap((id) => groups.byId(id)?.name ?? []) ?? [];
 }
 
 /** The view is absent in a cluster that has never had the option. */
@@ -48,15 +55,22 @@ export function restorePointFindings(
   };
   if (view.state === "off") return { view, problems: [], warnings: [] };
   const problems = view.state === "overdue" && record ? [overdueProblem(record, now)] : [];
+  const held = facts.isRestoring ? [] : heldGroups(fleet);
+  if (held.length > 0) {
+    problems.push(
+      `restore points wait for the restore of the consensus group ${held[0]}. If it was interrupted, run it again, or ${ABANDON_ADVICE}`,
+    );
+  }
   return { view, problems, warnings: [...failureWarnings(record), ...setupWarnings(facts)] };
 }
 
 function stateOf(
-  { fleet: { restorePoints: record }, isComplete, isRestoring, now }: RestorePointFacts,
+  { fleet, isComplete, isRestoring, now }: RestorePointFacts,
   settings: RestorePointSettings | undefined,
 ): RestorePointsView["state"] {
+  const record = fleet.restorePoints;
   if (settings === undefined) return isComplete ? "off" : "unknown";
-  if (isRestoring) return "restoring";
+  if (isRestoring || heldGroups(fleet).length > 0) return "restoring";
   if (record === undefined) return "starting";
   if (record.isWaitingForData) return "waiting for data";
   const ageMs = now - (record.last?.time ?? record.since);

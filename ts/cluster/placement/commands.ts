@@ -3,7 +3,7 @@
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { FleetGroup, GroupSettings } from "./group.ts";
 import type { Gap } from "./recovery-gaps.ts";
-import type { BeginRestorePoint, ReportRestorePoint } from "./restore-points.ts";
+import type { BeginRestorePoint, HoldRestorePoints, ReportRestorePoint } from "./restore-points.ts";
 import type { FleetImage, FleetNode } from "./state.ts";
 
 /** A node's description in its join request. */
@@ -60,6 +60,7 @@ export type FleetCommand =
   | { readonly type: "balance"; readonly limit: number }
   | BeginRestorePoint
   | ReportRestorePoint
+  | HoldRestorePoints
   | NodeCommand;
 
 /** A command about a node. */
@@ -213,6 +214,7 @@ export interface FleetReplies {
   balance: { readonly ok: true; readonly retargeted: number };
   beginRestorePoint: { readonly ok: true; readonly holdsLock: boolean };
   reportRestorePoint: { readonly ok: true; readonly holdsLock: boolean };
+  holdRestorePoints: { readonly ok: true };
   markUnreachable: { readonly ok: true };
   markReachable: { readonly ok: true };
   endProbation: { readonly ok: true };

@@ -48,6 +48,10 @@ export interface RestorePointsRecord {
   readonly lastFailure: PointFailure | null;
   /** The cluster is empty, and its destination holds the points of another. */
   readonly isWaitingForData: boolean;
+  /** The IDs of the consensus groups that an unfinished restore writes. Keyspaces have their own holds. */
+  readonly heldGroups: readonly number[];
+  /** The version at which `heldGroups` last grew. An attempt from before that commits nothing. */
+  readonly heldAt: number;
   /** The latest attempt to expire old points. */
   readonly expiry: { readonly at: number; readonly failure: PointFailure | null } | null;
 }
@@ -77,6 +81,24 @@ export interface ReportRestorePoint extends PointProgress {
   readonly attempt: number;
 }
 
+/** Starts or ends the restore of consensus groups. */
+export interface HoldRestorePoints {
+  readonly type: "holdRestorePoints";
+  readonly groups: readonly number[];
+  readonly isHeld: boolean;
+}
+
+/** The record after a `HoldRestorePoints`. */
+export function withHeldGroups(
+  record: RestorePointsRecord,
+  { groups, isHeld }: HoldRestorePoints,
+): RestorePointsRecord {
+  const version = record.version + 1;
+  const others = record.heldGroups.filter((group) => !groups.includes(group));
+  if (!isHeld) return { ...record, version, heldGroups: others };
+  return { ...record, version, heldGroups: [...others, ...groups], heldAt: version };
+}
+
 /** The record after a command, or `undefined` if the sender does not get or hold the lock. */
 export function applyRestorePointCommand(
   record: RestorePointsRecord | undefined,
@@ -88,13 +110,27 @@ export function applyRestorePointCommand(
   return {
     ...record,
     version: record.version + 1,
-    ...(point && { last: point, failures: 0 }),
-    ...(failure && { lastFailure: failure, failures: record.failures + 1 }),
+    ...(point && { last: point, failures: 0, isWaitingForData: false }),
+    ...(failure && {
+      lastFailure: failure,
+      failures: record.failures + 1,
+      isWaitingForData: false,
+    }),
     ...(isWaitingForData && { isWaitingForData, failures: 0 }),
     ...(expiry && { expiry }),
     ...(isDone && { lockPeriod: 0 }),
   };
 }
+
+const NO_RESULTS = {
+  last: null,
+  failures: 0,
+  lastFailure: null,
+  isWaitingForData: false,
+  heldGroups: [],
+  heldAt: 0,
+  expiry: null,
+} as const;
 
 function begin(
   record: RestorePointsRecord | undefined,
@@ -102,13 +138,12 @@ function begin(
 ): RestorePointsRecord | undefined {
   if (version !== (record?.version ?? 0)) return undefined;
   return {
-    ...(record ?? { last: null, failures: 0, lastFailure: null, expiry: null }),
+    ...(record ?? NO_RESULTS),
     version: version + 1,
     attempt: version + 1,
     attemptedAt: now,
     writer: node,
     lockPeriod,
     since: record === undefined || record.isWaitingForData ? now : record.since,
-    isWaitingForData: false,
   };
 }

@@ -26,7 +26,7 @@ import {
 import type { FleetGroup } from "./group.ts";
 import { adoptOrphan, recordRewind } from "./lost-nodes.ts";
 import { applyNodeCommand, dropIfUnreferenced } from "./node-commands.ts";
-import { applyRestorePointCommand } from "./restore-points.ts";
+import { applyRestorePointCommand, withHeldGroups } from "./restore-points.ts";
 import { usesSafePlacement } from "./safety.ts";
 import {
   emptyFleet,
@@ -124,6 +124,13 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
       return [
         { ok: true, holdsLock: true },
         { ...state, restorePoints },
+      ];
+    }
+    case "holdRestorePoints": {
+      const { restorePoints: record } = state;
+      return [
+        { ok: true },
+        record ? { ...state, restorePoints: withHeldGroups(record, command) } : state,
       ];
     }
     case "joinNode":

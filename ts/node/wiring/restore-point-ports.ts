@@ -1,4 +1,5 @@
 /** Connects the scheduler of restore points to a member and its destination. */
+import { hasGroupState } from "../../admin/backup/groups.ts";
 import type { PointSchedulerPorts } from "../../admin/backup/point-scheduler.ts";
 import { ClusterSource } from "../../admin/backup/source.ts";
 import { listPoints } from "../../admin/backup-file/points/catalog.ts";
@@ -6,6 +7,7 @@ import { expirePoints } from "../../admin/backup-file/points/expire.ts";
 import { writePoint } from "../../admin/backup-file/points/write.ts";
 import { openStorage } from "../../admin/backup-file/storage/open.ts";
 import type { BackupStorage } from "../../admin/backup-file/storage/storage.ts";
+import { heldGroups } from "../../admin/diagnostics/restore-points.ts";
 import { isRestoring } from "../../admin/diagnostics/restores.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
@@ -33,11 +35,12 @@ export function restorePointPorts(
       await core.features.require(RESTORE_POINTS_LEVEL);
       return (await core.fleetCommand(command)).holdsLock;
     },
-    isRestoring: () => isRestoring(admin.directory()),
+    isRestoring: () => isRestoring(admin.directory()) || heldGroups(core.fleet).length > 0,
     async syncDirectory() {
       await admin.directoryCommand(emptyReport(Date.now()));
     },
-    hasData: () => hasData(admin),
+    hasKeys: () => hasKeys(admin),
+    hasGroupState: (signal) => hasGroupState(admin, new ClusterSource(admin, signal)),
     hasPointsOfOthers: async (signal) =>
       (await points(signal)).some(({ clusterId }) => clusterId !== core.fleet.clusterId),
     hasPointSince: async (time, signal) =>
@@ -60,13 +63,9 @@ export function restorePointPorts(
   };
 }
 
-/** Whether the cluster has a key, as last reported, or a consensus group of the application. */
-function hasData(admin: AdminPorts): boolean {
+function hasKeys(admin: AdminPorts): boolean {
   const keyspaces = [...admin.directory().keyspaces.values()];
-  if (keyspaces.some(({ shards }) => shards.some(({ statistics }) => statistics?.keys)))
-    return true;
-  const groups = admin.fleet().groups.values();
-  return groups.some(({ system, settings }) => !system && settings.keyspace === undefined);
+  return keyspaces.some(({ shards }) => shards.some(({ statistics }) => statistics?.keys));
 }
 
 /** One member's shorter `keep`, or its clock running ahead, must not delete what the others keep. */

@@ -58,8 +58,9 @@ export const restore: CliCommand = {
     const location = positionals[0] as string;
     const settings = settingsOf(options);
     const { target } = new RemoteCluster(server);
+    const ownCluster = async () => (await target.source.describe()).clusterId;
     // Opened once, so that a newer restore point cannot replace the confirmed one.
-    const view = await withBackup(location, settings, async (backup) => {
+    const view = await withBackup(location, { ...settings, ownCluster }, async (backup) => {
       const run = (dryRun: boolean) => {
         const onProgress = progressReporter(new ProgressBar(screen, json));
         const given = { ...settings, dryRun, onProgress };
