@@ -69,12 +69,18 @@ export const restorePoints: Workload = {
     await withStore({}, (store) =>
       fillKeys({ set: (key, value) => store.set(key, value) }, extent.manyKeys, (turn) => turn),
     );
+    // The first run after filling is slower, so it is discarded.
+    await rates({ backup: null }, () => sleep(every / 2));
+    const baseline = () => rates({ backup: null }, () => sleep(every));
     const rounds: number[][] = [];
+    let before = await baseline();
     while (rounds.length < extent.failovers) {
-      const without = await rates({ backup: null }, () => sleep(every));
       const backup = { to: join(directory, "points"), every };
       const withPoints = await rates({ backup }, untilNextPoint);
-      rounds.push(withPoints.map((rate, at) => rate / (without[at] as number)));
+      const after = await baseline();
+      const without = (at: number) => ((before[at] as number) + (after[at] as number)) / 2;
+      rounds.push(withPoints.map((rate, at) => rate / without(at)));
+      before = after;
     }
     const measures = SHARES.map((share, at) => ({
       what: `writes to ${100 * share} % of the keys with a point every ${every / 1000} s, vs none`,
