@@ -17,6 +17,7 @@ import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { nodesBlocking } from "../../cluster/placement/feature-level.ts";
+import { heldGroups } from "../../cluster/placement/state.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import {
@@ -36,7 +37,6 @@ import type {
   WantedKeyspace,
 } from "../backup-file/ports.ts";
 import { needsUpgrade } from "../backup-file/restore-scope.ts";
-import { heldGroups } from "../diagnostics/restore-points.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { addGroups, holdPoints, inspectGroups, syncFleet } from "./groups.ts";

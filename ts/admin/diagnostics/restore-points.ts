@@ -5,7 +5,7 @@ import {
   RESTORE_POINTS_LEVEL,
   type RestorePointsRecord,
 } from "../../cluster/placement/restore-points.ts";
-import type { FleetState } from "../../cluster/placement/state.ts";
+import { type FleetState, heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import { ABANDON_ADVICE } from "../backup-file/common.ts";
 import { spanText } from "../format.ts";
@@ -25,11 +25,6 @@ export interface RestorePointFacts {
   /** Whether a restore holds a keyspace. */
   readonly isRestoring: boolean;
   readonly now: number;
-}
-
-/** The names of the existing consensus groups whose restore is unfinished. */
-export function heldGroups({ groups, restorePoints }: FleetState): string[] {
-  return restorePoints?.heldGroups.flatMap((id) => groups.byId(id)?.name ?? []) ?? [];
 }
 
 /** The view is absent in a cluster that has never had the option. */

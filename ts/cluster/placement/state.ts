@@ -138,6 +138,11 @@ export function nodesBlockingDrain(
   return [...unreachable].filter((other) => held.some((group) => isPartOf(group, other)));
 }
 
+/** The names of the existing consensus groups whose restore is unfinished. */
+export function heldGroups({ groups, restorePoints }: FleetState): string[] {
+  return restorePoints?.heldGroups.flatMap((id) => groups.byId(id)?.name ?? []) ?? [];
+}
+
 /** Whether a node is in the fleet and not marked unreachable. */
 export function isReachable(state: FleetState, node: number): boolean {
   return state.nodes.get(node)?.unreachableSince === null;

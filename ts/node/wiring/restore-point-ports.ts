@@ -7,11 +7,11 @@ import { expirePoints } from "../../admin/backup-file/points/expire.ts";
 import { writePoint } from "../../admin/backup-file/points/write.ts";
 import { openStorage } from "../../admin/backup-file/storage/open.ts";
 import type { BackupStorage } from "../../admin/backup-file/storage/storage.ts";
-import { heldGroups } from "../../admin/diagnostics/restore-points.ts";
 import { isRestoring } from "../../admin/diagnostics/restores.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import { RESTORE_POINTS_LEVEL } from "../../cluster/placement/restore-points.ts";
+import { heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import type { Core } from "../core/core.ts";
 

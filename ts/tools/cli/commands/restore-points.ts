@@ -29,7 +29,7 @@ const COLUMNS: readonly Column<RestorePoint>[] = [
 export const restorePoints: CliCommand = {
   name: "restore-points",
   parameters: "[LOCATION]",
-  summary: "list the restore points in a directory or bucket",
+  summary: "list the restore points, also offline",
   details:
     "Lists the points that the backup option has written to a directory or s3://bucket/prefix, " +
     "by cluster and oldest first. With LOCATION it needs no cluster. Otherwise it asks the cluster " +
@@ -37,7 +37,7 @@ export const restorePoints: CliCommand = {
   options: {
     limit: {
       type: "string",
-      help: `N: the newest points of each cluster (default ${ROWS_DEFAULT}; all with --json)`,
+      help: `N: points per cluster (default ${ROWS_DEFAULT}; all with --json)`,
     },
   },
   async run({ server, screen, json, positionals, options }) {
