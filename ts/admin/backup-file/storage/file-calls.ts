@@ -15,7 +15,7 @@ interface Queue {
   isStalled: boolean;
 }
 
-/** Shared by the whole process, because each retry opens its storage anew. */
+/** Shared by the whole process, because each retry opens its storage again. */
 const queues = new Map<string, Queue>();
 
 /**
