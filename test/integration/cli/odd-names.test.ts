@@ -102,17 +102,15 @@ test("module errors and echoed input are printed on one line", async () => {
   expect(linesOf(unknown.errors)).toHaveLength(1);
 });
 
-test("a backup restores keyspaces and keys of any name", async () => {
+test("a backup restores keyspaces, groups and keys of any name", async () => {
   const { node, connect } = await openNode();
   const directory = `${scratchDirectory()}/backup`;
+  const rows = ODD_KEYSPACES.length + ODD_NAMES.length;
   const saved = await raftKv(["backup", directory, ...connect]);
-  expect([saved.errors, linesOf(saved.output).length]).toEqual(["", ODD_KEYSPACES.length + 3]);
+  expect([saved.errors, linesOf(saved.output).length]).toEqual(["", rows + 3]);
   const { kv } = node;
   await kv.commandOnAllKeysInShard("constructor_0", "changed");
   const restored = await raftKv(["restore", directory, "--overwrite", "--yes", ...connect]);
-  expect([restored.errors, linesOf(restored.output).length]).toEqual([
-    "",
-    ODD_KEYSPACES.length + 1,
-  ]);
+  expect([restored.errors, linesOf(restored.output).length]).toEqual(["", rows + 1]);
   for (const key of ODD_KEYS) expect(await kv.query("constructor", key, "get")).toBe(key);
 });
