@@ -1,6 +1,7 @@
 /** Calls that are interrupted by another operation or a signal. */
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
+import { ClusterIdStore } from "../../../../ts/admin/backup/id-store.ts";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../../ts/admin/backup/target.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
@@ -60,6 +61,18 @@ it("a signal ends a backup and a restore that wait for a shard", async () => {
   );
   using opening = vi.spyOn(ClusterSource.prototype, "open");
   using placing = vi.spyOn(ClusterTarget.prototype, "place");
+  using listing = vi.spyOn(ClusterIdStore.prototype, "list");
+  const early = new AbortController();
+  const planning = fleet.admin.restore(join(folder, "first"), {
+    signal: early.signal,
+    overwrite: true,
+  });
+  await eventually("the restore to wait for idempotency keys", () => listing.mock.lastCall);
+  early.abort();
+  await expectCode(() => planning, "ABORTED");
+  expect(placing).not.toHaveBeenCalled();
+  // The shard is lost only after this step of the next restore.
+  listing.mockResolvedValue({ ids: new Uint8Array(0), next: null });
   const ending = new AbortController();
   const { signal } = ending;
   const ends = Promise.allSettled([
