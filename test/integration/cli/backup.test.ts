@@ -118,6 +118,9 @@ test("a mistake is counted, confirmed and undone within a prefix", async () => {
     const { code, errors } = await exact(option, word, "--yes");
     expect([code, errors]).toEqual([2, expect.stringContaining(problem)]);
   }
+  const twice = await exact("--prefix", '["acme"]', "--prefix=b", "--yes");
+  expect([twice.code, twice.errors]).toEqual([2, expect.stringContaining("--prefix takes one")]);
+  expect((await exact("--time", "2999-01-01T00:00Z", "--yes")).errors).toContain("in the future");
   expect((await exact("--time", "2 days ago", "--yes")).errors).toContain("NOT_FOUND");
   const copied = await run("restore", directory, "--as", "before", "--yes");
   expect(copied.output).toMatch(/^before +1 +1 /m);

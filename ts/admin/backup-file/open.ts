@@ -3,7 +3,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { toBackupError } from "./common.ts";
-import { backupDamaged, MANIFEST_FILE } from "./format.ts";
+import { MANIFEST_FILE } from "./format.ts";
 import { type PointSelection, SelectedPoint } from "./points/select.ts";
 import type { EntryChunk } from "./ports.ts";
 import { allFilesOf, readChunks, readManifest } from "./reader.ts";
@@ -56,12 +56,13 @@ export async function openBackup(
     const view = await readManifest(storage, signal);
     const point = await laterPoint(storage, view, options);
     if (point !== undefined) {
+      checkNotFuture(time, point.view);
       return opened(storage, point.view, (keyspace, ending) =>
         point.chunks(keyspace, ending ?? signal),
       );
     }
-    if (view === undefined)
-      throw backupDamaged(storage.locate(MANIFEST_FILE), "is missing: there is no backup here");
+    if (view === undefined) throw noBackup(storage);
+    checkNotFuture(time, view);
     if (time !== undefined && Date.parse(view.finishedAt) > time) {
       const message = `the backup in ${storage.location} is from ${view.finishedAt}, after the requested time. Use an earlier backup`;
       throw new RaftKVError("NOT_FOUND", message, { outcome: "not applied" });
@@ -73,6 +74,20 @@ export async function openBackup(
     await storage.close();
     throw toBackupError(signal, error);
   }
+}
+
+/** A mistyped year or zone would select the newest state. Its writer's clock may be ahead of this one. */
+function checkNotFuture(time: number | undefined, { finishedAt }: BackupView): void {
+  const now = Date.now();
+  if (time === undefined || time <= Math.max(now, Date.parse(finishedAt))) return;
+  const message = `the time ${new Date(time).toISOString()} is in the future: it is now ${new Date(now).toISOString()}. Check its date, zone and unit, or omit it for the newest state`;
+  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+}
+
+/** The code is the documented one for any missing file of a backup. */
+function noBackup(storage: BackupStorage): RaftKVError {
+  const message = `there is no backup or restore point in ${storage.location}: ${storage.locate(MANIFEST_FILE)} is missing. Check the location`;
+  return new RaftKVError("BACKUP_DAMAGED", message, { outcome: "not applied" });
 }
 
 /** The selected restore point, unless the same location has a backup that is closer to `time`. */

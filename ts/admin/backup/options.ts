@@ -10,6 +10,8 @@ import type { BackupOptions, RestoreOptions } from "../backup-file/types.ts";
 import { invalidInput } from "../input.ts";
 import { readRestoreTime } from "./restore-time.ts";
 
+/** The start of the names of raft-kv's own keyspaces. */
+const INTERNAL_PREFIX = "raft-kv.";
 const STATUS_NAMES = ["onProgress", "signal"];
 const BACKUP_NAMES = ["keyspaces", "lost", "lostFrom", ...STATUS_NAMES];
 const RESTORE_NAMES = [
@@ -76,6 +78,10 @@ export function checkRestoreOptions(options: unknown): RestoreSettings {
     if (name in (options as object) && (options as RestoreOptions)[name] === undefined)
       throw invalidInput(`${name} is undefined: give it a value, or omit the option`);
   if (as !== undefined) checkKeyspaceName(as);
+  if (as?.startsWith(INTERNAL_PREFIX))
+    throw invalidInput(
+      `names that begin with "${INTERNAL_PREFIX}" are reserved: give the copy another name`,
+    );
   return {
     ...common,
     ...flags,

@@ -10,9 +10,14 @@ export function isRestoring({ keyspaces }: DirectoryState): boolean {
   return [...keyspaces.values()].some(({ settings }) => settings.hold?.by === "restore");
 }
 
-/** Describes the keyspaces that a restore or an import holds, with the remedy. */
-export function describeHolds(directory: DirectoryState | undefined): string[] {
-  const keyspaces = [...(directory?.keyspaces.values() ?? [])];
+/** Describes the keyspaces that a restore or an import holds, with the remedy. `only` selects holds by `since`. */
+export function describeHolds(
+  directory: DirectoryState | undefined,
+  only?: ReadonlySet<number>,
+): string[] {
+  const keyspaces = [...(directory?.keyspaces.values() ?? [])].filter(
+    ({ settings: { hold } }) => hold && (only?.has(hold.since) ?? true),
+  );
   return (["restore", "import"] as const).flatMap((by) => {
     const held = keyspaces.filter(({ settings }) => settings.hold?.by === by);
     const since = held[0]?.settings.hold?.since;

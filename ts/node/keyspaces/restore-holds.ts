@@ -27,14 +27,19 @@ export class RestoreHolds {
     this.local = local;
   }
 
-  /** Warns periodically until no keyspace is held. */
+  /** Warns periodically about the holds that have lasted a whole interval, until there is none. */
   watch(): void {
-    this.timer ??= setTimeout(() => {
+    if (this.timer !== undefined) return;
+    const { core, local } = this;
+    const keyspaces = [...(local.directory?.keyspaces.values() ?? [])];
+    const holds = new Set(keyspaces.flatMap(({ settings }) => settings.hold?.since ?? []));
+    if (holds.size === 0) return;
+    this.timer = setTimeout(() => {
       this.timer = undefined;
-      const { core, local } = this;
-      const problems = core.isOpen ? describeHolds(local.directory) : [];
-      for (const problem of problems) core.emitWarning(new RaftKVError("SHARD_BUSY", problem));
-      if (problems.length > 0) this.watch();
+      if (!core.isOpen) return;
+      for (const problem of describeHolds(local.directory, holds))
+        core.emitWarning(new RaftKVError("SHARD_BUSY", problem));
+      this.watch();
     }, WARNING_INTERVAL_MS).unref();
   }
 }

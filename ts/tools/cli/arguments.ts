@@ -53,9 +53,14 @@ export function readArguments(command: CliCommand, words: readonly string[]): Pa
   const args = words.map((word) => (NEGATIVE_NUMBER.test(word) ? MARK + word : word));
   let read: ReturnType<typeof parseArgs>;
   try {
-    read = parseArgs({ args, options, allowPositionals: true, strict: true });
+    read = parseArgs({ args, options, allowPositionals: true, strict: true, tokens: true });
   } catch (error) {
     throw new UsageError(explain(error, Object.keys(known), command));
+  }
+  const named = (read.tokens ?? []).flatMap((it) => (it.kind === "option" ? [it.name] : []));
+  for (const [name, { type, multiple }] of Object.entries(options)) {
+    if (type === "string" && !multiple && named.indexOf(name) !== named.lastIndexOf(name))
+      throw new UsageError(`--${name} takes one value: give it only once`);
   }
   const given = read.positionals.map(unmarked);
   const values = Object.fromEntries(

@@ -2,18 +2,21 @@
 import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
+import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { withBackup } from "../../../../ts/admin/backup-file/open.ts";
 import { areIdsOutdated } from "../../../../ts/admin/backup-file/points/base.ts";
 import { listPoints, type RestorePoint } from "../../../../ts/admin/backup-file/points/catalog.ts";
 import { expirePoints, firstKept } from "../../../../ts/admin/backup-file/points/expire.ts";
 import { filesOf, serializePoint } from "../../../../ts/admin/backup-file/points/manifest.ts";
 import { manifestName, summaryName } from "../../../../ts/admin/backup-file/points/names.ts";
+import { writePoint } from "../../../../ts/admin/backup-file/points/write.ts";
 import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
 import { openStore } from "../../../../ts/index.ts";
 import { range } from "../../node/listing/support.ts";
 import { expectCode } from "../../node/support/errors.ts";
+import { lifecycleOf } from "../../node/support/internals.ts";
 import { openNode } from "../../node/support/nodes.ts";
-import { collect } from "../../node/support/waiting.ts";
+import { collect, sleep } from "../../node/support/waiting.ts";
 import {
   addPoint,
   contentOf,
@@ -86,6 +89,54 @@ it("lists points from their names, and opens the last one up to a time", async (
   const { message } = await expectCode(() => roundAt(storage.location, first - 1), "NOT_FOUND");
   const [from, to] = [first, last].map((time) => new Date(time).toISOString());
   expect(message).toContain(`4 points from ${from} to ${to}`);
+});
+
+it("a point has every write from before its time, and an earlier time excludes later writes", async () => {
+  const { node, store, storage } = await startSeries(1);
+  const source = new ClusterSource(lifecycleOf(node).adminPorts());
+  const write = async (round: string) => {
+    await sleep(2);
+    const sentAt = Date.now();
+    await store.set("round", round);
+    const acknowledgedAt = Date.now();
+    await sleep(2);
+    return { sentAt, acknowledgedAt };
+  };
+  const take = source.cuts.take.bind(source.cuts);
+  let [mistakeAt, missedAt] = [0, 0];
+  vi.spyOn(source.cuts, "take").mockImplementation(async (keyspaces) => {
+    mistakeAt = (await write("mistake")).sentAt;
+    const cut = await take(keyspaces);
+    missedAt = (await write("missed")).acknowledgedAt;
+    return cut;
+  });
+  const point = await writePoint(source, storage);
+  expect(point.time).toBeLessThan(missedAt);
+  expect(await roundAt(storage.location, mistakeAt)).toBe(1);
+  for (const time of [point.time, point.endTime])
+    expect(await roundAt(storage.location, time)).toBe("mistake");
+  const { startedAt, finishedAt } = await node.fleet.admin.backupStatus(storage.location);
+  expect([startedAt, finishedAt].map(Date.parse)).toEqual([point.time, point.endTime]);
+});
+
+it("refuses a time in the future, and does not call an empty location damaged", async () => {
+  const { storage, add } = await startSeries(0);
+  const empty = await expectCode(() => roundAt(storage.location), "BACKUP_DAMAGED");
+  expect(empty.message).toMatch(/^there is no backup or restore point in /);
+  await add();
+  for (const time of [Date.now() + 900_000, Date.now() * 1_000]) {
+    const { message } = await expectCode(() => roundAt(storage.location, time), "INVALID_ARGUMENT");
+    expect(message).toContain("in the future");
+  }
+});
+
+it("a time selects the only cluster that had a point by then", async () => {
+  const { storage, points } = await startSeries(2);
+  const successor = await startSeries(1, storage);
+  const [first] = successor.points as [RestorePoint];
+  expect(await roundAt(storage.location, first.time - 1)).toBe(2);
+  expect(await roundAt(storage.location, points[0]?.time)).toBe(1);
+  await expectCode(() => roundAt(storage.location, first.endTime), "INVALID_ARGUMENT");
 });
 
 it("a writer that is killed at any step leaves only whole points, and no files for good", async () => {
@@ -181,7 +232,10 @@ it("a time that a clock passed twice is refused, and each point's own time selec
     const manifest = await manifestOf(points[at] as RestorePoint);
     const pathOf = (name: string) => join(points[at]?.location as string, name);
     rmSync(pathOf(summaryName(manifest)));
-    writeFileSync(pathOf(manifestName(at + 1)), serializePoint({ ...manifest, time }));
+    writeFileSync(
+      pathOf(manifestName(at + 1)),
+      serializePoint({ ...manifest, time, endTime: time }),
+    );
   }
   expect(await restorable(storage)).toEqual([1, 2, 3, 4]);
   expect(await roundAt(storage.location, 105)).toBe(1);

@@ -165,10 +165,22 @@ export async function listPoints(
 }
 
 export function describePoint(
-  { number, time, keys, bytes, uploadedBytes, isFull }: PointSummary,
+  { number, time, endTime, keys, bytes, uploadedBytes, isFull }: PointSummary,
   { clusterId, clusterName }: PointManifest,
   location: string,
 ): RestorePoint {
   const id = `${clusterId}-${number}`;
-  return { id, number, clusterId, clusterName, location, time, keys, bytes, uploadedBytes, isFull };
+  return {
+    id,
+    number,
+    clusterId,
+    clusterName,
+    location,
+    time,
+    endTime,
+    keys,
+    bytes,
+    uploadedBytes,
+    isFull,
+  };
 }

@@ -13,8 +13,13 @@ export interface PointSummary {
   readonly number: number;
   /** Hexadecimal digits that tell its files from those of failed attempts. */
   readonly attempt: string;
-  /** In Unix milliseconds, by the writer's clock. The point has no later write. */
+  /**
+   * When its cut began, in Unix milliseconds by the writer's clock. The point has every write that was
+   * acknowledged earlier.
+   */
   readonly time: number;
+  /** When its cut ended. The point has no later write. */
+  readonly endTime: number;
   readonly keys: number;
   /** An estimate of the size of a full backup. */
   readonly bytes: number;
@@ -57,23 +62,35 @@ export function parseOldestName(name: string): Expiry | undefined {
 }
 
 export function summaryName(point: PointSummary): string {
-  const { number, attempt, time, keys, bytes, uploadedBytes, isFull } = point;
-  const fields = [padded(number), attempt, time, keys, bytes, uploadedBytes, Number(isFull)];
+  const { number, attempt, time, endTime, keys, bytes, uploadedBytes, isFull } = point;
+  const fields = [
+    padded(number),
+    attempt,
+    time,
+    endTime,
+    keys,
+    bytes,
+    uploadedBytes,
+    Number(isFull),
+  ];
   return `${POINTS_PREFIX}${fields.join("-")}.summary`;
 }
 
 export function parseSummaryName(name: string): PointSummary | undefined {
-  const match = /^points\/(\d{10})-([\da-f]+)-(\d+)-(\d+)-(\d+)-(\d+)-([01])\.summary$/.exec(name);
+  const match = /^points\/(\d{10})-([\da-f]+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-([01])\.summary$/.exec(
+    name,
+  );
   if (match === null) return undefined;
   const field = (at: number) => Number(match[at]);
   return {
     number: field(1),
     attempt: match[2] as string,
     time: field(3),
-    keys: field(4),
-    bytes: field(5),
-    uploadedBytes: field(6),
-    isFull: field(7) === 1,
+    endTime: field(4),
+    keys: field(5),
+    bytes: field(6),
+    uploadedBytes: field(7),
+    isFull: field(8) === 1,
   };
 }
 

@@ -59,13 +59,13 @@ export class SelectedPoint {
 
   /** The manifest that a backup of the same moment would have. It names each top layer's file. */
   get view(): BackupView {
-    const { number, attempt, time, uploadedBytes, isFull, keyspaces, ...shared } = this.manifest;
-    const at = new Date(time).toISOString();
+    const { number, attempt, time, endTime, uploadedBytes, isFull, keyspaces, ...shared } =
+      this.manifest;
     return {
       ...shared,
       format: "raft-kv backup",
-      startedAt: at,
-      finishedAt: at,
+      startedAt: iso(time),
+      finishedAt: iso(endTime),
       keyspaces: keyspaces.map(({ layers, ...keyspace }) => {
         const { file = "", sha256 = "" } = layers.at(-1) ?? {};
         return { ...keyspace, file, sha256 };
@@ -100,15 +100,20 @@ export class SelectedPoint {
   }
 }
 
+/** Whether a point is named by `time`, or is certain to have no write from after it. */
+function isUpTo(point: PointSummary, time: number): boolean {
+  return point.time === time || point.endTime <= time;
+}
+
 async function numberAt(catalog: Catalog, time: number): Promise<number> {
   const points = await catalog.points();
   const exact = points.find((point) => point.time === time);
   if (exact !== undefined) return exact.number;
-  const found = points.findLast((point) => point.time < time);
+  const found = points.findLast((point) => point.endTime <= time);
   if (found !== undefined) {
-    if (points.every((it) => it.number > found.number || it.time < time)) return found.number;
+    if (points.every((it) => it.number > found.number || it.endTime <= time)) return found.number;
     const candidates = points.filter(
-      (point, at) => point.time < time && (points[at + 1]?.time ?? Infinity) > time,
+      (point, at) => point.endTime <= time && (points[at + 1]?.endTime ?? Infinity) > time,
     );
     const choices = candidates.map((it) => `${iso(it.time)} (point ${it.number})`).join(", ");
     const message = `a clock was set back while the points in ${catalog.location} were written, so ${iso(time)} is ambiguous. Give the exact time of a point, such as ${choices}; higher numbers were written later`;
@@ -119,8 +124,8 @@ async function numberAt(catalog: Catalog, time: number): Promise<number> {
 }
 
 /**
- * A cluster that asks for a moment of its own history means its own points. Anything else is a guess:
- * a new cluster writes points too, and an older one may be unrelated.
+ * A time means the asking cluster's own points if they reach back that far, or else those of the only
+ * cluster that had any by then. Anything else is a guess, since a new cluster writes points too.
  */
 async function chooseCluster(
   all: readonly Catalog[],
@@ -128,15 +133,22 @@ async function chooseCluster(
 ): Promise<Catalog> {
   const own = await ownCluster?.();
   const choices: string[] = [];
+  const reaching: Catalog[] = [];
+  let mayHaveExpired = false;
   for (const catalog of all) {
     const points = await catalog.points();
     const newest = await catalog.firstReadable(catalog.numbers.reverse());
     const isOwn = newest !== undefined && newest.clusterId === own;
-    if (isOwn && time !== undefined && points.some((point) => point.time <= time)) return catalog;
+    const reaches = time !== undefined && points.some((point) => isUpTo(point, time));
+    if (isOwn && reaches) return catalog;
+    if (reaches) reaching.push(catalog);
+    else mayHaveExpired ||= catalog.oldest > 0;
     const cluster = isOwn ? "this cluster" : `cluster ${JSON.stringify(newest?.clusterName ?? "")}`;
     const keys = `the newest with ${points.at(-1)?.keys ?? 0} keys`;
     choices.push(`${catalog.location} (${cluster}: ${spanOf(points)}, ${keys})`);
   }
+  // A former cluster's points never expire, and must not stand in for its successor's expired ones.
+  if (reaching.length === 1 && !mayHaveExpired) return reaching[0] as Catalog;
   const { location } = (all[0] as Catalog).storage;
   const message = `${location} has restore points of ${all.length} clusters. Use one of these locations: ${choices.join("; ")}`;
   throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });

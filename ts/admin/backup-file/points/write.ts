@@ -157,6 +157,7 @@ class PointWriter {
   private async capture(): Promise<PointManifest> {
     const { source, options } = this;
     for (let attempt = 1; ; attempt++) {
+      const time = Date.now();
       const cluster = { ...(await source.describe()), needsCut: true };
       const keyspaces = cluster.keyspaces.map(({ name, number }) => {
         const kept = (this.bases.get(name) ?? []).map(({ mark }) => mark);
@@ -164,7 +165,7 @@ class PointWriter {
       });
       try {
         const selection = { cluster, keyspaces, lost: [], signal: options.signal };
-        return await withCut(source, selection, (pinned) => this.upload(pinned, cluster));
+        return await withCut(source, selection, (pinned) => this.upload(pinned, cluster, time));
       } catch (error) {
         const isRemoved =
           error instanceof RaftKVError && ["NO_SUCH_KEYSPACE", "NOT_FOUND"].includes(error.code);
@@ -174,8 +175,12 @@ class PointWriter {
     }
   }
 
-  private async upload(pinned: BackupSource, cluster: ClusterDescription): Promise<PointManifest> {
-    const time = Date.now();
+  private async upload(
+    pinned: BackupSource,
+    cluster: ClusterDescription,
+    time: number,
+  ): Promise<PointManifest> {
+    const endTime = Math.max(time, Date.now());
     const numbers = new Map(cluster.keyspaces.map(({ name, number }) => [name, number]));
     const { keyspaces: present } = await pinned.describe();
     if (present.some(({ name, number }) => numbers.get(name) !== number))
@@ -203,6 +208,7 @@ class PointWriter {
       number: this.number,
       attempt: this.attempt,
       time,
+      endTime,
       keys: sumOf(keyspaces, "keys"),
       bytes: sumOf(keyspaces, "bytes"),
       uploadedBytes: this.uploadedBytes,

@@ -69,12 +69,12 @@ export const restore: CliCommand = {
       const keyspaces = selectSaved(backup.view, settings);
       if (!json) showLost(screen, { ...backup.view, keyspaces });
       if (settings.dryRun) return run(true);
-      const { clusterName, finishedAt } = backup.view;
+      const { clusterName, startedAt } = backup.view;
       const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
       const isCounted = options.yes !== true && (settings.exact || settings.prefix !== undefined);
       const size = isCounted ? "" : ` with ${pluralize(keys, "key")}`;
       await confirm(
-        `Restore the backup of ${clusterName} taken at ${finishedAt}${size} through ` +
+        `Restore the backup of ${clusterName} taken at ${startedAt}${size} through ` +
           `${server.address}, ${describeEffect(settings, isCounted ? await run(true) : undefined)}?`,
       );
       return run(false);
