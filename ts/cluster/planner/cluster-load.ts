@@ -77,9 +77,11 @@ export function clusterLoad(
     const name = fleet.nodes.get(id)?.name ?? `node ${id}`;
     if (reports.length >= WINDOW_ROUNDS) members.set(id, memberOf(id, name, reports));
     for (const { group } of shards) histories.set(group, { leader: id, loads: [] });
-    for (const load of reports.flatMap((report) => report.shards)) {
-      const history = histories.get(load.group);
-      if (history?.leader === id) history.loads.push(load);
+    for (const report of reports) {
+      for (const load of report.shards) {
+        const history = histories.get(load.group);
+        if (history?.leader === id) history.loads.push(load);
+      }
     }
   }
   const shards: Shard[] = [];
@@ -92,9 +94,18 @@ export function clusterLoad(
       if (!history || !group || !loads || !last || last !== history.loads.at(-1)) continue;
       able ??= ableLeaders(fleet, group.module);
       const { leader } = history;
-      const voters = group.members.flatMap((id) => latest.get(id) ?? []);
+      const voters = group.members.map((id) => latest.get(id)).filter((it) => it !== undefined);
+      // Spreading `last` is several times slower, which shows in an idle cluster of many shards.
       shards.push({
-        ...{ ...last, keyspace, entry, leader },
+        keyspace,
+        entry,
+        leader,
+        start: last.start,
+        end: last.end,
+        keys: last.keys,
+        bytes: last.bytes,
+        keyBytes: last.keyBytes,
+        ids: last.ids,
         cpu: mean(loads.map(({ cpu }) => cpu)),
         moduleCpu: mean(loads.map(({ moduleCpu }) => moduleCpu)),
         hotKeyCpu: mean(loads.map(({ hotKeyCpu }) => hotKeyCpu)),

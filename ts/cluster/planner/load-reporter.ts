@@ -22,14 +22,17 @@ export interface ShardContents {
   readonly keys: number;
   readonly bytes: number;
   /** The bytes of one key, if that has most of a large shard's. 0.4.0 omits this. */
-  readonly keyBytes?: number;
+  readonly keyBytes?: number | undefined;
   /** Its idempotency keys. 0.4.0 omits this. */
-  readonly ids?: {
-    readonly bytes: number;
-    readonly capacity: number;
-    /** The share of the capacity that they are charged. From 1, new ones are refused. */
-    readonly used: number;
-  };
+  readonly ids?: IdLoad | undefined;
+}
+
+/** The memory that a shard's idempotency keys take. */
+interface IdLoad {
+  readonly bytes: number;
+  readonly capacity: number;
+  /** The share of the capacity that they are charged. From 1, new ones are refused. */
+  readonly used: number;
 }
 
 /** A shard as its leader measured it. Times are fractions of what a thread can use. Wire format. */
@@ -112,13 +115,26 @@ export class LoadReporter {
     const perCallMs = Math.min(Math.max(0, overheadMs) / (sum("calls") || 1), CALL_OVERHEAD_MS_MAX);
     const shards = led
       .filter(({ keyspace }) => automatic.has(keyspace))
-      .map(({ keyspace: _, calls, localCalls, moduleMs, hotKeyMs, ...contents }) => ({
-        ...contents,
-        cpu: share(calls * perCallMs + (isEngineBusier ? 0 : moduleMs)),
-        moduleCpu: share(moduleMs),
-        hotKeyCpu: share(hotKeyMs),
-        isLocal: localCalls > calls * LOCAL_SHARE && moduleMs < calls * FORWARDING_MS,
-      }));
+      .map((shard): ShardLoad => {
+        const { group, start, end, keys, bytes, keyBytes, ids } = shard;
+        const { calls, localCalls, moduleMs, hotKeyMs } = shard;
+        const cpu = share(calls * perCallMs + (isEngineBusier ? 0 : moduleMs));
+        const [moduleCpu, hotKeyCpu] = [share(moduleMs), share(hotKeyMs)];
+        const isLocal = localCalls > calls * LOCAL_SHARE && moduleMs < calls * FORWARDING_MS;
+        return {
+          group,
+          start,
+          end,
+          keys,
+          bytes,
+          keyBytes,
+          ids,
+          cpu,
+          moduleCpu,
+          hotKeyCpu,
+          isLocal,
+        };
+      });
     const threads = { eventLoop: share(spent("eventLoop")), engine: share(spent("engine")) };
     return { ...threads, ...conditions, shards };
   }

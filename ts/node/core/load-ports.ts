@@ -6,12 +6,14 @@ import type { NodeContext } from "../../cluster/node-context.ts";
 import type { LedShard, LoadReporterPorts } from "../../cluster/planner/load-reporter.ts";
 import { machineId, SpareCores } from "../../cluster/planner/spare-cores.ts";
 import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
+import type { NativeShardInfo } from "../../replica/addon/engine-types.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { chargedIdBytes, idCapacity } from "../../shard/leader/write/shard-ids.ts";
 
 /** The measurements of this node's threads, shards and machine. */
 export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReporterPorts {
   const spareCores = new SpareCores();
+  const infos = new WeakMap<NativeShard, NativeShardInfo>();
   let machine: string | undefined;
   return {
     calls: core.calls,
@@ -21,7 +23,7 @@ export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReport
       served: scheduler.servedMs,
       engine: core.engine.busyTime(),
     }),
-    takeShards: () => takeShards(core),
+    takeShards: () => takeShards(core, infos),
     takeConditions(periodMs) {
       machine ??= machineId();
       const { isDiskSlow, isNetworkSlow } = core.engine.statistics();
@@ -35,14 +37,21 @@ export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReport
   };
 }
 
-function takeShards({ host, engine, settings }: NodeContext): LedShard[] {
+/** `infos` caches each shard's info, which is costly to read and changes only with an entry. */
+function takeShards(
+  { host, engine, settings }: NodeContext,
+  infos: WeakMap<NativeShard, NativeShardInfo>,
+): LedShard[] {
   const capacity = idCapacity(settings.memory);
   const led: LedShard[] = [];
   for (const { machine, leading, group } of host.all()) {
     if (!(machine instanceof NativeShard)) continue;
     // Reset a follower's meter too, or its stale reads would count once it leads.
     const work = machine.meter.take();
-    const info = leading ? engine.shardInfo(group) : null;
+    if (!leading) continue;
+    const last = infos.get(machine);
+    const info = last?.applied === machine.applied ? last : engine.shardInfo(group);
+    if (info !== null && info !== last) infos.set(machine, info);
     // During a transfer, the bytes include a range that the shard does not own.
     if (info?.status !== "serving") continue;
     const { start, end, keys, bytes } = info;
