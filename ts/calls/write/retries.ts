@@ -1,5 +1,5 @@
 /** The retry policy for commands. */
-import { type Outcome, RaftKVError } from "../../base/errors.ts";
+import { type Outcome, RaftKVError, withoutStack } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
 import { Budget } from "../../base/flow/budget.ts";
 import type { CallClock } from "../../base/flow/deadline.ts";
@@ -282,8 +282,14 @@ export class RetryPolicy {
         this.badStamp(state, currentStampIn(refusal));
         return;
       default:
-        this.fail(state, commandError(refusal, this.context.target(state.home), state.call.id));
+        this.fail(state, this.errorOf(state, refusal));
     }
+  }
+
+  /** The stack here has only internal frames. That of a thrown error is kept in `cause`. */
+  private errorOf({ home, call }: SlowRequest, refusal: Refusal): RaftKVError {
+    const make = () => commandError(refusal, this.context.target(home), call.id);
+    return refusal.thrown === undefined ? make() : withoutStack(make);
   }
 
   /**

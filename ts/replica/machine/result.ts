@@ -68,6 +68,17 @@ export function isRefusal(packed: PackedAnswer): boolean {
   return packed[0] === 2;
 }
 
+/** Whether two answers are equal. Unlike encoding them, this copies no stack. */
+export function isSameAnswer(a: PackedAnswer, b: PackedAnswer): boolean {
+  return isSamePart(a, b);
+}
+
+function isSamePart(a: unknown, b: unknown): boolean {
+  if (a instanceof Uint8Array) return b instanceof Uint8Array && Buffer.compare(a, b) === 0;
+  if (!Array.isArray(a) || !Array.isArray(b)) return Object.is(a, b);
+  return a.length === b.length && a.every((part, at) => isSamePart(part, b[at]));
+}
+
 /** The inverse of `packAnswer`. */
 export function unpackAnswer(packed: PackedAnswer): Result {
   const result = unpackResult(packed as PackedResult);

@@ -125,16 +125,20 @@ export function causeOf(text: ThrownText | undefined): Error | string | undefine
   for (const [property, copy] of properties) {
     try {
       const value = copy instanceof Uint8Array ? decodeValue(copy) : causeOf(copy);
+      const enumerable = property !== "cause";
       Object.defineProperty(error, property, {
-        ...HIDDEN,
-        enumerable: property !== "cause",
+        writable: true,
+        enumerable,
+        configurable: true,
         value,
       });
     } catch {
       // A property that cannot be decoded must not hide the error.
     }
   }
-  return Object.defineProperty(error, "stack", { ...HIDDEN, value: stack });
+  // Redefining the property would first format the stack that it replaces.
+  error.stack = stack as string;
+  return error;
 }
 
 const MAKE_STACK = Symbol("make stack");

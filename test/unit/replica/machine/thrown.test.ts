@@ -5,6 +5,7 @@ import { decodeValue, encodeValue } from "../../../../ts/base/codec/value.ts";
 import { settleResults } from "../../../../ts/replica/host/forwarded-results.ts";
 import { Refusal, type Result } from "../../../../ts/replica/machine/machine.ts";
 import {
+  isSameAnswer,
   packAnswer,
   packResult,
   unpackAnswer,
@@ -46,6 +47,34 @@ test("copying an error captures no new stack frames", () => {
   Error.prepareStackTrace = prepareStackTrace;
   expect(cause.stack).toBe("Error: no\n    at there");
   expect([frames, Error.stackTraceLimit]).toEqual([0, stackTraceLimit]);
+});
+
+test("copying an error formats no stack, and the copy's stack is hidden", () => {
+  const text = thrownText(error);
+  const { prepareStackTrace } = Error;
+  const format = vi.fn();
+  Error.prepareStackTrace = format;
+  const copies = [causeOf(text), lazyCauseOf(new TypeError("no"))];
+  Error.prepareStackTrace = prepareStackTrace;
+  expect(format).not.toHaveBeenCalled();
+  expect(copies.flatMap((copy) => Object.keys(copy as Error))).toEqual([]);
+});
+
+test("answers are the same only if the whole errors are", () => {
+  const answerOf = (changes: object) => {
+    const usual = { message: "no", stack: "at here", code: "A", cause: error };
+    return packAnswer(new Refusal("COMMAND_FAILED", "no", undefined, { ...usual, ...changes }));
+  };
+  expect(isSameAnswer(answerOf({}), answerOf({}))).toBe(true);
+  for (const changes of [
+    { stack: "at there" },
+    { code: "B" },
+    { left: 0 },
+    { cause: new Error() },
+  ]) {
+    expect(isSameAnswer(answerOf({}), answerOf(changes))).toBe(false);
+    expect(isSameAnswer(answerOf(changes), answerOf({}))).toBe(false);
+  }
 });
 
 test.each([error, new Error("x".repeat(10_000)), { message: "no" }, "no", 7, {}, undefined])(

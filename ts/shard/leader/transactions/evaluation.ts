@@ -9,7 +9,12 @@ import {
   Refusal,
   type Result,
 } from "../../../replica/machine/machine.ts";
-import { isRefusal, type PackedAnswer, packAnswer } from "../../../replica/machine/result.ts";
+import {
+  isRefusal,
+  isSameAnswer,
+  type PackedAnswer,
+  packAnswer,
+} from "../../../replica/machine/result.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { describeThrown } from "../../module/describe.ts";
@@ -70,6 +75,7 @@ export class Evaluation {
   readonly environment: CommandEnvironment;
   readonly isClient: boolean;
   private refusals: Map<string, PackedAnswer> | undefined;
+  private lastRefusal: PackedAnswer | undefined;
 
   constructor(environment: CommandEnvironment, isClient: boolean) {
     this.environment = environment;
@@ -86,6 +92,12 @@ export class Evaluation {
     this.bytes += estimateResultBytes(result);
     if (!(result instanceof Refusal)) return packAnswer(result);
     const answer = packAnswer(result);
+    if (this.lastRefusal === undefined || !isSameAnswer(answer, this.lastRefusal))
+      this.lastRefusal = this.share(answer);
+    return this.lastRefusal;
+  }
+
+  private share(answer: PackedAnswer): PackedAnswer {
     const text = comparableText(answer);
     this.refusals ??= new Map();
     const known = this.refusals.get(text);
