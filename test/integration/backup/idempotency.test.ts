@@ -126,7 +126,12 @@ it("keeps and reports a transaction of which only some writes are undone", async
     node.kv.atomic().command(usage, "a", 1).command(other, "a", 1).commit({ id: "both" });
   await both();
   const { ids } = await restore(directory, { exact: true, keyspaces: ["usage"] });
-  expect(ids).toEqual({ saved: 0, forgotten: 0, partlyUndone: 1 });
+  expect(ids).toEqual({
+    saved: 0,
+    forgotten: 0,
+    partlyUndone: 1,
+    examples: [{ id: "both", keyspaces: ["other"] }],
+  });
   await both();
   expect([await usage.query("a", null), await other.query("a", null)]).toEqual([undefined, 1]);
   await restore(directory, { exact: true });
@@ -338,6 +343,62 @@ it("does not bring back a dropped unique index over newer keys", async () => {
   await restore(directory, { overwrite: true });
   await store.set("eve", { email: "a" });
   expect(await store.get("eve")).toEqual({ email: "a" });
+});
+
+it.each([
+  ["is named in an exact restore", { keyspaces: ["usage", "mails"] }, 1],
+  ["is left to reapply", { keyspaces: ["usage"], prefix: "a", reapply: true }, 2],
+  ["is removed", {}, 1],
+])("applies a transaction again once its newer queue %s", async (how, options, jobs) => {
+  const { node, usage, save, restore } = await openLedger("atomic");
+  const { kv } = node;
+  const [whole, selected] = [await save(), await save(["usage"])];
+  let queue = await openQueue<null>("mails", { kv });
+  const event = () =>
+    kv
+      .atomic()
+      .command(usage, "a", 1)
+      .command(...queue.addCommand(null))
+      .commit({ id: "e" });
+  await event();
+  expect((await restore(whole, { exact: true })).ids?.examples).toEqual([
+    { id: "e", keyspaces: ["mails"] },
+  ]);
+  for (const [directory, name] of [
+    [selected, "mails"],
+    [whole, "typo"],
+  ] as const)
+    await expect(restore(directory, { exact: true, keyspaces: [name] })).rejects.toMatchObject({
+      code: "NO_SUCH_KEYSPACE",
+    });
+  if (how === "is removed") await kv.deregisterKeyspace("mails");
+  await restore(whole, { exact: true, ...options });
+  queue = await openQueue<null>("mails", { kv });
+  await event();
+  expect(await usage.query("a", null)).toBe(1);
+  await expect.poll(() => queue.counts(), { timeout: 20_000 }).toMatchObject({ waiting: jobs });
+});
+
+it("reports a saved transaction of which it brings back only some writes", async () => {
+  const { node, usage, save, restore } = await openLedger("atomic");
+  const both = (id: string) =>
+    node.kv.atomic().command(usage, "a", 1).command(usage, "b", 1).commit({ id });
+  await both("first");
+  const older = await save();
+  await both("second");
+  const newer = await save();
+  for (const reapply of [false, true]) {
+    await restore(older, { exact: true });
+    const { ids } = await restore(newer, {
+      exact: true,
+      keyspaces: ["usage"],
+      prefix: "a",
+      reapply,
+    });
+    expect(ids).toMatchObject({ partlyUndone: 1, examples: [{ id: "second" }] });
+    await both("second");
+    expect(await usage.query("b", null)).toBe(reapply ? 2 : 1);
+  }
 });
 
 it("names a damaged file of IDs before it writes anything", async () => {

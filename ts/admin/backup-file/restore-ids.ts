@@ -32,6 +32,8 @@ import { isKnown, savedIds } from "./saved-ids.ts";
 import { scanEntries } from "./scan.ts";
 import type { BackupKeyspace, RestoredIds, RestoreOptions } from "./types.ts";
 
+/** The partly undone transactions that a report names. */
+const EXAMPLES_MAX = 100;
 const NO_REPLY = new Uint8Array(0);
 
 /** A keyspace that is being restored. Only in a dry run can it be missing from the cluster. */
@@ -54,6 +56,13 @@ type LaterTransaction = readonly [
   read: readonly RecordedKey[],
 ];
 
+/** A transaction of the backup, with the written keys that are not restored. */
+interface SavedRecord {
+  readonly id: Key;
+  readonly bytes: Uint8Array;
+  readonly left: readonly RecordedKey[];
+}
+
 /** Whether the restore has undone the writes to a key. */
 type IsUndone = (keys: RestoredKeys, key: Key) => boolean;
 
@@ -67,11 +76,10 @@ const IS_RESTORED: IsUndone = (keys, key) => keys.isRestored(key);
  * forgets no write that is in place.
  */
 export class IdRestore {
-  readonly counts: { -readonly [Field in keyof RestoredIds]: number } = {
-    saved: 0,
-    forgotten: 0,
-    partlyUndone: 0,
-  };
+  private readonly counts = { saved: 0, forgotten: 0, partlyUndone: 0 };
+  private readonly examples: NonNullable<RestoredIds["examples"]>[number][] = [];
+  /** The keyspaces that the cluster has. Writes to any other are gone with it. */
+  private existing: ReadonlySet<string> = new Set();
   private readonly backup: OpenedBackup;
   private readonly target: RestoreTarget;
   private readonly options: RestoreOptions;
@@ -116,6 +124,7 @@ export class IdRestore {
         commands: await this.laterCommands(sides.saved, into, keys),
       });
     }
+    this.existing = new Set(keyspaces.map(({ name }) => name));
     this.transactionIds = keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
     await this.collectTransactions();
     for (const { sides } of pairs) {
@@ -132,7 +141,7 @@ export class IdRestore {
   /** Runs after the last write: forgets the IDs of the other undone writes, then adds the saved ones. */
   async finish(): Promise<void> {
     for (const { keys } of this.affected.values()) await keys.afterWriting();
-    this.counts.partlyUndone = await this.forget(IS_RESTORED, IS_MISSING);
+    await this.forget(IS_RESTORED, IS_MISSING);
     for (const { sides, into } of this.pairs)
       for await (const page of savedIds(sides.saved, (file) => this.backup.chunks(file))) {
         const ids = page.filter((id) => this.hasSavedState([sides.name, keyOf(id)]));
@@ -140,6 +149,36 @@ export class IdRestore {
         await this.write(into, ids);
       }
     await this.addSavedTransactions();
+  }
+
+  /** Undefined if no ID was concerned. */
+  get report(): RestoredIds | undefined {
+    const { counts, examples } = this;
+    if (Object.values(counts).every((count) => count === 0)) return undefined;
+    return { ...counts, ...(examples.length > 0 && { examples }) };
+  }
+
+  private notePartial(id: Key, left: readonly RecordedKey[]): void {
+    if (left.length === 0 || this.counts.partlyUndone++ >= EXAMPLES_MAX) return;
+    this.examples.push({
+      id: String(id),
+      keyspaces: [...new Set(left.map(([keyspace]) => keyspace))],
+    });
+  }
+
+  /** Halves the records until the cluster lacks all of a part, or none. */
+  private async unknownAmong(records: readonly SavedRecord[]): Promise<readonly SavedRecord[]> {
+    const { transactionIds } = this;
+    const { length } = records;
+    if (length === 0 || transactionIds === undefined) return records;
+    const entries = Buffer.concat(records.map(({ bytes }) => bytes));
+    const { placed, differing } = await this.target.check(transactionIds, entries, {
+      overwrite: true,
+    });
+    if (placed === differing) return [];
+    if (placed - differing === length) return records;
+    const first = await this.unknownAmong(records.slice(0, length >> 1));
+    return [...first, ...(await this.unknownAmong(records.slice(length >> 1)))];
   }
 
   private get store(): IdStore {
@@ -163,8 +202,8 @@ export class IdRestore {
     await this.store.write({ name: into.name, number: into.number }, ids);
   }
 
-  /** Skips the IDs that `wasUndone` has selected before. Returns the number of partly undone transactions. */
-  private async forget(isUndone: IsUndone, wasUndone: IsUndone = () => false): Promise<number> {
+  /** Skips the IDs that `wasUndone` has selected before. */
+  private async forget(isUndone: IsUndone, wasUndone: IsUndone = () => false): Promise<void> {
     const { affected, counts, target } = this;
     for (const { into, keys, commands } of affected.values())
       for (const page of commands) {
@@ -180,13 +219,19 @@ export class IdRestore {
         const keys = affected.get(keyspace)?.keys;
         return keys !== undefined && test(keys, key);
       };
-    const isWhole = ([, written, read]: LaterTransaction, test: IsUndone) =>
-      written.length > 0 ? written.every(on(test)) : read.some(on(test));
-    let partlyUndone = 0;
+    const isAffected = ([, written, read]: LaterTransaction, test: IsUndone) =>
+      [...written, ...read].some(on(test));
+    const leftOf = ([, written]: LaterTransaction, test: IsUndone) =>
+      written.filter((it) => this.existing.has(it[0]) && !on(test)(it));
+    const isFreed = (it: LaterTransaction, test: IsUndone) =>
+      isAffected(it, test) && (this.options.reapply === true || leftOf(it, test).length === 0);
     for (const page of this.transactions) {
-      const all = decodeValue(page) as LaterTransaction[];
-      const undone = all.filter((it) => isWhole(it, isUndone) && !isWhole(it, wasUndone));
-      partlyUndone += all.filter((it) => it[1].some(on(isUndone)) && !isWhole(it, isUndone)).length;
+      const all = (decodeValue(page) as LaterTransaction[]).filter((it) =>
+        isAffected(it, isUndone),
+      );
+      const undone = all.filter((it) => isFreed(it, isUndone) && !isFreed(it, wasUndone));
+      if (isUndone === IS_RESTORED)
+        for (const it of all) this.notePartial(it[0], leftOf(it, isUndone));
       counts.forgotten += undone.length;
       if (this.options.dryRun || undone.length === 0) continue;
       // The cluster hashes the keys again.
@@ -198,7 +243,6 @@ export class IdRestore {
         exact: true,
       });
     }
-    return partlyUndone;
   }
 
   /** Collects the IDs stored since the backup on the selected keys, without their replies. */
@@ -257,15 +301,23 @@ export class IdRestore {
     let into: Registration | undefined;
     for await (const chunk of this.backup.chunks(savedTransactions)) {
       signal?.throwIfAborted();
-      const selected = entriesOf(chunk).filter(([{ value }]) => {
+      const records = entriesOf(chunk).flatMap(([{ key, value }, bytes]): SavedRecord[] => {
         const { written = [], read = [] } = value as TransactionRecord;
         const used = [...written, ...read];
-        return takesAll || used.length === 0 || used.some((it) => this.hasSavedState(it));
+        if (takesAll || used.length === 0) return [{ id: key as Key, bytes, left: [] }];
+        if (!used.some((it) => this.hasSavedState(it))) return [];
+        return [{ id: key as Key, bytes, left: written.filter((it) => !this.hasSavedState(it)) }];
       });
+      // If the cluster knows such a transaction, it has its other writes too.
+      const halves = new Set(
+        await this.unknownAmong(records.filter(({ left }) => left.length > 0)),
+      );
+      for (const { id, left } of halves) this.notePartial(id, left);
+      const selected = this.options.reapply ? records.filter((it) => !halves.has(it)) : records;
       this.counts.saved += selected.length;
       if (dryRun || selected.length === 0) continue;
       into ??= (await target.begin([describeKeyspace(savedTransactions)]))[0] as Registration;
-      const entries = Buffer.concat(selected.map(([, bytes]) => bytes));
+      const entries = Buffer.concat(selected.map(({ bytes }) => bytes));
       await target.place(into, entries, { overwrite: false, keepExisting: true });
     }
   }

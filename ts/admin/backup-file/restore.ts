@@ -5,6 +5,7 @@ import { checkIndexes } from "../../base/indexes/definition.ts";
 import { ABANDON_ADVICE, toBackupError } from "./common.ts";
 import { KeyspaceRestore } from "./keyspace-restore.ts";
 import { KeyspaceSides } from "./keyspace-sides.ts";
+import { withNewerKeyspaces } from "./newer-keyspaces.ts";
 import { type OpenedBackup, withBackup } from "./open.ts";
 import type { RestoreTarget, TargetKeyspace, WantedKeyspace } from "./ports.ts";
 import { surplusKeys } from "./prune.ts";
@@ -38,7 +39,7 @@ export function restoreBackup(
  * write to the last. A failure leaves them held, because their data is incomplete.
  */
 export async function restoreOpened(
-  backup: OpenedBackup,
+  opened: OpenedBackup,
   directory: string,
   target: RestoreTarget,
   given: RestoreOptions,
@@ -47,6 +48,7 @@ export async function restoreOpened(
   const { dryRun = false, onProgress, signal } = options;
   let isBegun = false;
   try {
+    const backup = await withNewerKeyspaces(opened, target.source, options);
     const saved = selectSaved(backup.view, options);
     await backup.verify({ onProgress, signal });
     const { wanted, registered } = await prepare(
@@ -95,13 +97,13 @@ export async function restoreOpened(
     }
     const keyspaces = restores.map(({ counts }) => counts);
     const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
-    const hasIds = Object.values(ids.counts).some((count) => count > 0);
+    const { report } = ids;
     return {
       directory,
       time: backup.view.finishedAt,
       keys,
       keyspaces,
-      ...(hasIds && { ids: ids.counts }),
+      ...(report && { ids: report }),
     };
   } catch (thrown) {
     const error = toBackupError(signal, thrown);

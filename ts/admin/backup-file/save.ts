@@ -62,8 +62,7 @@ async function save(
       await saveKeyspaces(pinned, writer, keyspaces, lost, { ...options, ids });
       return true;
     });
-    if (isSaved)
-      return await writer.finish(options.keyspaces ? { ...cluster, omitted: [] } : cluster);
+    if (isSaved) return await writer.finish(cluster, options.keyspaces === undefined);
   } catch (error) {
     throw toBackupError(signal, error);
   } finally {

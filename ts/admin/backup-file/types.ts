@@ -30,8 +30,13 @@ export interface RestoredIds {
   readonly saved: number;
   /** IDs whose writes the restore undid. They can be applied again. */
   readonly forgotten: number;
-  /** Transactions of which it undid only some writes. Their IDs stay known. */
+  /**
+   * Transactions of which it left only some writes in place, by undoing or by bringing back the
+   * others. Their IDs stay known, unless `reapply` is set.
+   */
   readonly partlyUndone: number;
+  /** The first 100 of them, each with the keyspaces of the keys that were not restored. */
+  readonly examples?: readonly { readonly id: string; readonly keyspaces: readonly string[] }[];
 }
 
 /** A hash range, captured at one index of its shard's log. */
@@ -106,6 +111,8 @@ export interface BackupView {
   readonly keys: number;
   /** The total size of the entry files. */
   readonly bytes: number;
+  /** Set if no keyspaces were selected, so that one it lacks did not exist. Not set before 0.5.0. */
+  readonly isWhole?: true;
   /** Its keyspaces and consensus groups. */
   readonly keyspaces: readonly BackupKeyspace[];
   /** The consensus groups that it lacks although they were not left out by name, if any. */
@@ -184,6 +191,11 @@ export interface RestoreOptions {
   readonly prefix?: KeyPrefix | undefined;
   /** Restore one keyspace under this name. The copy has no alarms. */
   readonly as?: string | undefined;
+  /**
+   * Also forget the IDs of transactions of which only some keys are restored. Feeding them again then
+   * repeats their other writes, such as adding a job.
+   */
+  readonly reapply?: boolean | undefined;
   /** Check and count what the restore would do, and change nothing. */
   readonly dryRun?: boolean | undefined;
   /**

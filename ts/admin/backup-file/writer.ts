@@ -81,7 +81,10 @@ export class BackupWriter {
   }
 
   /** Writes the manifest, which makes the backup visible. */
-  async finish({ clusterName, clusterId, omitted = [] }: ClusterDescription): Promise<BackupView> {
+  async finish(
+    { clusterName, clusterId, omitted = [] }: ClusterDescription,
+    isWhole = false,
+  ): Promise<BackupView> {
     const { keyspaces, startedAt } = this;
     const isExtended = keyspaces.some(
       ({ name, indexes, ids }) => isSavedGroup(name) || indexes || ids,
@@ -100,7 +103,8 @@ export class BackupWriter {
         .flatMap((it) => [it, ...(it.ids ?? [])])
         .reduce((sum, { bytes }) => sum + bytes, 0),
       keyspaces,
-      ...(omitted.length > 0 && { omitted }),
+      ...(isWhole && { isWhole }),
+      ...(isWhole && omitted.length > 0 && { omitted }),
     };
     await this.destination.publish(Buffer.from(serializeManifest(view)));
     return view;

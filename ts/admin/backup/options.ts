@@ -18,6 +18,7 @@ const RESTORE_NAMES = [
   "overwrite",
   "exact",
   "dryRun",
+  "reapply",
   "keyspaces",
   "prefix",
   "as",
@@ -66,8 +67,8 @@ function checkCommonOptions(of: string, options: unknown, names: readonly string
 /** @throws `INVALID_ARGUMENT`, `INVALID_OPTION` */
 export function checkRestoreOptions(options: unknown): RestoreSettings {
   const common = checkCommonOptions("restore", options, RESTORE_NAMES);
-  const { overwrite, exact, dryRun, prefix, as, time } = options as RestoreOptions;
-  const flags = { overwrite, exact, dryRun };
+  const { overwrite, exact, dryRun, reapply, prefix, as, time } = options as RestoreOptions;
+  const flags = { overwrite, exact, dryRun, reapply };
   for (const [name, flag] of Object.entries(flags))
     if (flag !== undefined && typeof flag !== "boolean")
       throw invalidInput(`${name} must be true or false`);

@@ -66,6 +66,7 @@ export class SelectedPoint {
       format: "raft-kv backup",
       startedAt: iso(time),
       finishedAt: iso(endTime),
+      isWhole: true,
       keyspaces: keyspaces.map(({ layers, ...keyspace }) => {
         const { file = "", sha256 = "" } = layers.at(-1) ?? {};
         return { ...keyspace, file, sha256 };

@@ -1,5 +1,7 @@
 /** `raft-kv restore DIR` */
+
 import { checkRestoreOptions } from "../../../admin/backup/options.ts";
+import { withNewerKeyspaces } from "../../../admin/backup-file/newer-keyspaces.ts";
 import { withBackup } from "../../../admin/backup-file/open.ts";
 import { type RestoreSettings, restoreOpened } from "../../../admin/backup-file/restore.ts";
 import { selectSaved } from "../../../admin/backup-file/restore-scope.ts";
@@ -33,6 +35,9 @@ const DELETED: Column<RestoredKeyspace> = {
   value: ({ deleted }) => count(deleted),
 };
 
+/** The partly undone transactions that the warning names. */
+const IDS_SHOWN = 5;
+
 export const restore: CliCommand = {
   name: "restore",
   parameters: "DIR",
@@ -52,6 +57,7 @@ export const restore: CliCommand = {
     prefix: { type: "string", help: "PREFIX: write and delete only keys with this prefix" },
     as: { type: "string", help: "NAME: restore one keyspace under this name, without alarms" },
     time: { type: "string", help: "TIME: use the last restore point at or before it (the latest)" },
+    reapply: { type: "boolean", help: "let partly undone transactions be applied again" },
     "dry-run": { type: "boolean", help: "check and count, and change nothing" },
   },
   async run({ server, screen, json, positionals, options, confirm }) {
@@ -60,7 +66,8 @@ export const restore: CliCommand = {
     const { target } = new RemoteCluster(server);
     const ownCluster = async () => (await target.source.describe()).clusterId;
     // Opened once, so that a newer restore point cannot replace the confirmed one.
-    const view = await withBackup(location, { ...settings, ownCluster }, async (backup) => {
+    const view = await withBackup(location, { ...settings, ownCluster }, async (opened) => {
+      const backup = await withNewerKeyspaces(opened, target.source, settings);
       const run = (dryRun: boolean) => {
         const onProgress = progressReporter(new ProgressBar(screen, json));
         const given = { ...settings, dryRun, onProgress };
@@ -87,11 +94,11 @@ export const restore: CliCommand = {
 
 /** @throws UsageError */
 function settingsOf(options: Invocation["options"]): RestoreSettings {
-  const { overwrite, exact, prefix, as, time, "dry-run": dryRun } = options;
+  const { overwrite, exact, prefix, as, time, reapply, "dry-run": dryRun } = options;
   const keyspaces = namesOf(options.keyspaces, NO_KEYSPACE);
   try {
     return checkRestoreOptions({
-      ...{ keyspaces, overwrite, exact, dryRun, time },
+      ...{ keyspaces, overwrite, exact, dryRun, reapply, time },
       ...(typeof prefix === "string" && { prefix: parsePrefix(prefix) ?? "" }),
       ...(as !== undefined && { as }),
     });
@@ -116,7 +123,7 @@ function show(screen: Screen, view: RestoreView, settings: RestoreSettings): voi
   const { exact, prefix, dryRun, time } = settings;
   const columns = exact ? [...RESTORED, DELETED] : RESTORED;
   screen.table(columns, view.keyspaces, "the backup has no keyspaces");
-  if (view.ids !== undefined) showIds(screen, view.ids);
+  if (view.ids !== undefined) showIds(screen, view.ids, settings);
   if (prefix !== undefined && view.keys === 0) {
     const hint = typeof prefix === "string" ? ". For array keys, write an array: '[\"acme\"]'" : "";
     const text = `no key of the backup has the prefix ${keyAsJson(toJson(prefix))}${hint}`;
@@ -131,13 +138,22 @@ function show(screen: Screen, view: RestoreView, settings: RestoreSettings): voi
   } else if (exact || time !== undefined) screen.line(`restored the state of ${view.time}`);
 }
 
-function showIds(screen: Screen, { saved, forgotten, partlyUndone }: RestoredIds): void {
+function showIds(screen: Screen, ids: RestoredIds, { reapply }: RestoreSettings): void {
+  const { saved, forgotten, partlyUndone, examples = [] } = ids;
   screen.line(
     `idempotency keys: ${count(saved)} from the backup, ${count(forgotten)} of undone writes that can be applied again`,
   );
   if (partlyUndone === 0) return;
-  const text = `${pluralize(partlyUndone, "later transaction")} also wrote keys that this restore leaves alone, and will not be applied again. To undo them whole, restore all their keyspaces together with --exact`;
-  screen.line(screen.paint(text, "yellow"));
+  const keyspaces = [...new Set(examples.flatMap((it) => it.keyspaces))].join(", ");
+  const named = examples.slice(0, IDS_SHOWN).map(({ id }) => JSON.stringify(id));
+  const more = partlyUndone > named.length ? " and others; --json names up to 100" : "";
+  const lines = [
+    `${pluralize(partlyUndone, "transaction")} also wrote keys in ${keyspaces} that this restore leaves alone: ${named.join(", ")}${more}`,
+    reapply
+      ? "Feeding them again repeats all their writes, including those"
+      : "Feeding them again has no effect. Restore with --exact, no --prefix, and those keyspaces in --keyspaces too, or add --reapply to have all their writes repeated",
+  ];
+  for (const text of lines) screen.line(screen.paint(text, "yellow"));
 }
 
 function total({ keyspaces }: RestoreView, field: "placed" | "deleted"): number {
