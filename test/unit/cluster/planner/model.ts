@@ -17,7 +17,7 @@ export interface Demand {
   bytes?: number;
   /** Further bytes, in one key. */
   largeKey?: number;
-  /** Bytes of idempotency keys, and further ones of one key. A shard takes up to 256 MiB. */
+  /** Bytes of idempotency keys, and further ones of one key. The model's shards take up to 256 MiB. */
   ids?: number;
   hotKeyIds?: number;
   /** Time in the module, at 1 ms per call. */

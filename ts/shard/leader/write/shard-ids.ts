@@ -18,8 +18,11 @@ import { idsFull } from "../../protocol/refusals.ts";
 /** The feature level from which shards store ids in segments and keep them for ten minutes. */
 export const ID_SEGMENTS_LEVEL = 4;
 
-/** Memory for the ids that a shard has stored itself, unless the node's whole budget is less. */
-const SHARD_ID_BYTES_MAX: number = 256 * 1024 * 1024;
+/**
+ * Memory for the ids that a shard has stored itself, unless the node's whole budget is less. It
+ * sustains 5,000 a second if a key and its result take up to 90 bytes.
+ */
+const SHARD_ID_BYTES_MAX: number = 384 * 1024 * 1024;
 /** Bytes of new ids after which the shard's usage is read again. */
 const USAGE_CHECK_BYTES = 256 * 1024;
 
