@@ -12,7 +12,7 @@ use crate::limits::READ_LEASE_LENGTH;
 use crate::network::invalidations::{Invalidation, Poll};
 use crate::network::lease_messages::{Grant, LeaseReply, LeaseRequest, MessageNumber};
 use crate::raft::replication::client_holders::Polled;
-use crate::raft::replication::lease_policy::CLIENT_READS_PER_WRITE_MIN;
+use crate::raft::replication::lease_policy::client_reads_min;
 use crate::raft::replication::read_grants::ReadGrants;
 use crate::shards::LeaseObstacle;
 use crate::world::ReadLeaseGuard;
@@ -42,8 +42,8 @@ impl ReadGrants {
             return Err(LeaseObstacle::Version);
         }
         let is_holder = state.clients.admit(node, now)?;
-        let (reads, ratio) = (request.reads_per_second, CLIENT_READS_PER_WRITE_MIN);
-        match (state.writes).is_outweighed((changes, now), reads, ratio, is_holder) {
+        let (reads, rule) = (request.reads_per_second, client_reads_min);
+        match (state.writes).is_outweighed((changes, now), reads, rule, is_holder) {
             Some(true) => {}
             Some(false) => return Err(LeaseObstacle::WriteHeavy),
             None => return Err(LeaseObstacle::Pending),

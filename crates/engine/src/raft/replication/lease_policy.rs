@@ -22,14 +22,19 @@ const BACKOFF_MEMORY_FACTOR: u32 = 8;
 /// on time get a lease.
 const CLIENT_LATENESS_MAX: Duration = Duration::from_secs(1);
 
-/// A follower's reads per key change of the shard that earn a lease. Half as many keep it.
+/// A follower's reads per key change of the shard that earn a lease.
 ///
 /// It must be below one. Until the lease begins, each read takes a round trip, as does each write
 /// by a caller on the leader. A follower with as many callers can only read about that often.
-pub(super) const FOLLOWER_READS_PER_WRITE_MIN: f64 = 0.5;
+const FOLLOWER_READS_PER_WRITE_MIN: f64 = 0.5;
+
+/// The same for the changes per second beyond [`UNBATCHED_WRITE_RATE_MAX`]. They share their log
+/// entries, and a follower's lease costs the writers mostly per entry.
+const FOLLOWER_READS_PER_BATCHED_WRITE_MIN: f64 = 0.1;
+const UNBATCHED_WRITE_RATE_MAX: f64 = 3_000.0;
 
 /// The same for a client, which gains less: it must fetch every changed key again.
-pub(super) const CLIENT_READS_PER_WRITE_MIN: f64 = 2.0;
+const CLIENT_READS_PER_WRITE_MIN: f64 = 2.0;
 
 /// The shortest interval over which writes are counted.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -163,6 +168,18 @@ impl StallBudget {
     }
 }
 
+/// The read rate that earns a follower a lease at this rate of key changes. Half as much keeps it.
+pub(super) fn follower_reads_min(write_rate: f64) -> f64 {
+    let unbatched = write_rate.min(UNBATCHED_WRITE_RATE_MAX);
+    unbatched * FOLLOWER_READS_PER_WRITE_MIN
+        + (write_rate - unbatched) * FOLLOWER_READS_PER_BATCHED_WRITE_MIN
+}
+
+/// The same for a client.
+pub(super) fn client_reads_min(write_rate: f64) -> f64 {
+    write_rate * CLIENT_READS_PER_WRITE_MIN
+}
+
 /// A shard's key changes per second, sampled only while followers ask for leases.
 #[derive(Debug, Default)]
 pub(super) struct WriteRate {
@@ -178,7 +195,7 @@ impl WriteRate {
         &mut self,
         (changes, now): (u64, Duration),
         reads_per_second: u32,
-        reads_per_write_min: f64,
+        reads_min: fn(f64) -> f64,
         is_holder: bool,
     ) -> Option<bool> {
         let (before, at) = *self.sample.get_or_insert((changes, now));
@@ -190,8 +207,8 @@ impl WriteRate {
             self.per_second = (elapsed < 2 * WRITE_RATE_WINDOW).then_some(average);
             self.sample = Some((changes, now));
         }
-        let ratio = reads_per_write_min / if is_holder { 2.0 } else { 1.0 };
-        Some(f64::from(reads_per_second) >= self.per_second? * ratio)
+        let needed = reads_min(self.per_second?) / if is_holder { 2.0 } else { 1.0 };
+        Some(f64::from(reads_per_second) >= needed)
     }
 }
 
@@ -246,7 +263,9 @@ mod tests {
     #[test]
     fn reads_must_reach_the_ratio_and_half_of_it_keeps_a_lease() {
         let mut rate = WriteRate::default();
-        let mut ask = |sample, reads, is_holder| rate.is_outweighed(sample, reads, 2.0, is_holder);
+        let mut ask = |sample, reads, is_holder| {
+            rate.is_outweighed(sample, reads, client_reads_min, is_holder)
+        };
         assert_eq!(ask((500, ms(0)), 1000, false), None);
         let sample = (600, ms(100));
         assert_eq!(ask(sample, 1999, false), Some(false));
@@ -260,12 +279,23 @@ mod tests {
     #[test]
     fn writes_on_the_leader_cannot_keep_a_follower_from_its_lease() {
         let mut rate = WriteRate::default();
-        let mut ask = |sample, reads, ratio| rate.is_outweighed(sample, reads, ratio, false);
-        ask((0, ms(0)), 0, FOLLOWER_READS_PER_WRITE_MIN);
+        let mut ask =
+            |sample, reads, rule: fn(f64) -> f64| rate.is_outweighed(sample, reads, rule, false);
+        ask((0, ms(0)), 0, follower_reads_min);
         // With a round trip of 1 ms, one caller on each side; the follower's also writes a little.
         let (sample, reads) = ((100, ms(100)), 850);
-        assert_eq!(ask(sample, reads, FOLLOWER_READS_PER_WRITE_MIN), Some(true));
-        assert_eq!(ask(sample, reads, CLIENT_READS_PER_WRITE_MIN), Some(false));
-        assert_eq!(ask(sample, 300, FOLLOWER_READS_PER_WRITE_MIN), Some(false));
+        assert_eq!(ask(sample, reads, follower_reads_min), Some(true));
+        assert_eq!(ask(sample, reads, client_reads_min), Some(false));
+        assert_eq!(ask(sample, 300, follower_reads_min), Some(false));
+    }
+
+    #[test]
+    fn batched_writes_count_less_against_a_follower() {
+        // With three members and as many reads as writes, a follower reads once per four changes.
+        let is_earned =
+            |writes: f64, per_read: f64| writes / per_read >= follower_reads_min(writes);
+        assert!(is_earned(20_000.0, 4.0));
+        assert!(!is_earned(2_000.0, 4.0));
+        assert!(!is_earned(200_000.0, 10.0));
     }
 }

@@ -15,7 +15,7 @@ use crate::host::Lease;
 use crate::limits::READ_LEASE_LENGTH;
 use crate::network::lease_messages::{Grant, LeaseReply, LeaseRequest, MessageNumber};
 use crate::raft::replication::client_holders::ClientHolders;
-use crate::raft::replication::lease_policy::{FOLLOWER_READS_PER_WRITE_MIN, Lateness, WriteRate};
+use crate::raft::replication::lease_policy::{Lateness, WriteRate, follower_reads_min};
 use crate::shards::LeaseObstacle;
 use crate::statistics::Counters;
 use crate::world::{InjectedBugs, ReadLeaseGuard, SteadyClock, World};
@@ -326,8 +326,8 @@ impl ReadGrants {
                 return Err(LeaseObstacle::Pending);
             }
         }
-        let (reads, ratio) = (request.reads_per_second, FOLLOWER_READS_PER_WRITE_MIN);
-        let is_worthwhile = (state.writes).is_outweighed((changes, now), reads, ratio, is_holder);
+        let (reads, rule) = (request.reads_per_second, follower_reads_min);
+        let is_worthwhile = (state.writes).is_outweighed((changes, now), reads, rule, is_holder);
         drop(state);
         match is_worthwhile {
             Some(true) if is_holder || !is_selective || keeps_up(matching) => Ok(()),
