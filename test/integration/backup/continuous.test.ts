@@ -10,6 +10,7 @@ import {
   type RaftKVNode,
   type RestorePoint,
 } from "../../../ts/index.ts";
+import { openChannels, openQueue } from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { json, raftKv } from "../cli/support.ts";
 import { metricOf } from "../node/support/metrics.ts";
@@ -34,7 +35,7 @@ function nextPoint(node: RaftKVNode) {
   return eventually("a new point", async () => {
     await sleep(50);
     const last = (await statusOf(node))?.last;
-    return last != null && Date.parse(last.time) - last.durationMs > now && last;
+    return last != null && Date.parse(last.time) > now && last;
   });
 }
 
@@ -115,6 +116,35 @@ test("a new cluster with the same option restores the old one's data, and expire
     return (await RaftFleet.admin.restorePoints(backup.to)).every((point) => point.id !== id);
   });
   expect(await RaftFleet.admin.restorePoints(backup.to)).toEqual(expect.arrayContaining(before));
+});
+
+test("a new cluster that has only opened parts waits, until it is restored or has a job", async () => {
+  const backup = destination();
+  const start = async () => {
+    const { node } = await startStore({ backup });
+    await openChannels("news", { kv: node.kv });
+    return { node, queue: await openQueue("mail", { kv: node.kv }) };
+  };
+  const startWaiting = async () => {
+    const { node, queue } = await start();
+    const { admin } = node.fleet;
+    const isCounted = async () => (await admin.keyspaces()).filter(({ keys }) => keys).length === 2;
+    await eventually("the parts' keys", isCounted);
+    await eventually("the wait", async () => (await statusOf(node))?.state === "waiting for data");
+    await sleep(1.5 * backup.every);
+    expect(await statusOf(node)).toMatchObject({ state: "waiting for data", last: null });
+    return { node, queue };
+  };
+  const old = await start();
+  await old.queue.add("welcome");
+  await nextPoint(old.node);
+  await old.node.close();
+
+  const [restored, used] = await Promise.all([startWaiting(), startWaiting()]);
+  await restored.node.fleet.admin.restore(backup.to);
+  expect(await restored.queue.counts()).toMatchObject({ waiting: 1 });
+  await used.queue.add("first");
+  await Promise.all([nextPoint(restored.node), nextPoint(used.node)]);
 });
 
 test("an unfinished restore pauses the points", async () => {

@@ -28,7 +28,7 @@ class Cluster {
   record: RestorePointsRecord | undefined;
   isRestoring = false;
   hasData = true;
-  hasGroupState = false;
+  hasOtherState = false;
   hasPointsOfOthers = false;
   writeMs = 100;
   /** The writer of each committed point. */
@@ -64,7 +64,7 @@ class Cluster {
         isRestoring: () => this.isRestoring,
         syncDirectory: async () => undefined,
         hasKeys: () => this.hasData,
-        hasGroupState: async () => this.hasGroupState,
+        hasOtherState: async () => this.hasOtherState,
         hasPointsOfOthers: async () => this.hasPointsOfOthers,
         hasPointSince: async () => !this.blind.has(node),
         write: (signal, beforeCommit) => this.write(node, signal, beforeCommit),

@@ -41,10 +41,10 @@ export interface PointSchedulerPorts {
   isRestoring(): boolean;
   /** Brings the local directory up to date. */
   syncDirectory(): Promise<void>;
-  /** Whether any keyspace has a key, as last reported. */
+  /** Whether any keyspace has a key that a mere start does not create, as last reported. */
   hasKeys(): boolean;
-  /** Whether any consensus group of the application has left its initial state. */
-  hasGroupState(signal: AbortSignal): Promise<boolean>;
+  /** Whether a queue has a job, or a consensus group of the application has left its initial state. */
+  hasOtherState(signal: AbortSignal): Promise<boolean>;
   hasPointsOfOthers(signal: AbortSignal): Promise<boolean>;
   hasPointSince(time: number, signal: AbortSignal): Promise<boolean>;
   /** The point becomes visible only after `beforeCommit` has resolved. */
@@ -205,7 +205,7 @@ export class PointScheduler {
       await checkNoRestore();
       // A new cluster is probably about to be restored from those points.
       const mayWait = !before?.last && !ports.hasKeys() && (await ports.hasPointsOfOthers(signal));
-      if (mayWait && !(await ports.hasGroupState(signal))) return { isWaitingForData: true };
+      if (mayWait && !(await ports.hasOtherState(signal))) return { isWaitingForData: true };
       const { id, time, keys, uploadedBytes } = await ports.write(signal, async () => {
         await checkNoRestore();
         await lock.report({});

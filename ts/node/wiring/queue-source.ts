@@ -5,7 +5,7 @@ import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 
 /** The stored kind of the queue's module. */
-const QUEUE_KIND = "a queue";
+export const QUEUE_KIND = "a queue";
 
 /** The kind of a keyspace's built-in module, or `null` if the application supplies the module. */
 export function builtInKindOf(

@@ -10,10 +10,17 @@ import type { BackupStorage } from "../../admin/backup-file/storage/storage.ts";
 import { isRestoring } from "../../admin/diagnostics/restores.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { RESTORE_POINTS_LEVEL } from "../../cluster/placement/restore-points.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import type { Core } from "../core/core.ts";
+import { QUEUE_KIND } from "./queue-source.ts";
+
+/** The parts whose keys only describe running processes, by their kinds. */
+const TRANSIENT_KINDS: readonly unknown[] = ["locks", "messages", "presence"];
+/** The key that opening a queue creates. It also holds the first jobs. */
+const QUEUE_HEAD = "queue";
 
 /** Implements `PointSchedulerPorts`. */
 export function restorePointPorts(
@@ -40,7 +47,8 @@ export function restorePointPorts(
       await admin.directoryCommand(emptyReport(Date.now()));
     },
     hasKeys: () => hasKeys(admin),
-    hasGroupState: (signal) => hasGroupState(admin, new ClusterSource(admin, signal)),
+    hasOtherState: async (signal) =>
+      (await hasJobs(admin)) || hasGroupState(admin, new ClusterSource(admin, signal)),
     hasPointsOfOthers: async (signal) =>
       (await points(signal)).some(({ clusterId }) => clusterId !== core.fleet.clusterId),
     hasPointSince: async (time, signal) =>
@@ -63,9 +71,24 @@ export function restorePointPorts(
   };
 }
 
+function keysOf({ shards }: KeyspaceEntry): number {
+  return shards.reduce((sum, { statistics }) => sum + (statistics?.keys ?? 0), 0);
+}
+
 function hasKeys(admin: AdminPorts): boolean {
-  const keyspaces = [...admin.directory().keyspaces.values()];
-  return keyspaces.some(({ shards }) => shards.some(({ statistics }) => statistics?.keys));
+  return [...admin.directory().keyspaces.values()].some((entry) => {
+    const kind = entry.settings.builtIn?.kind;
+    return !TRANSIENT_KINDS.includes(kind) && keysOf(entry) > (kind === QUEUE_KIND ? 1 : 0);
+  });
+}
+
+async function hasJobs(admin: AdminPorts): Promise<boolean> {
+  for (const entry of admin.directory().keyspaces.values()) {
+    if (entry.settings.builtIn?.kind !== QUEUE_KIND || keysOf(entry) === 0) continue;
+    const counts = await admin.query(entry.name, QUEUE_HEAD, "counts");
+    if (Object.values(counts ?? {}).some((it) => typeof it === "number" && it > 0)) return true;
+  }
+  return false;
 }
 
 /** One member's shorter `keep`, or its clock running ahead, must not delete what the others keep. */
