@@ -68,7 +68,7 @@ test("a backup is written, checked, and restored elsewhere", async () => {
   const refused = await to.run("restore", directory);
   expect([refused.code, refused.errors]).toEqual([1, expect.stringContaining("--yes")]);
   expect(await json(to.run("restore", directory, "--yes", "--json"))).toEqual({
-    ...{ directory, time: view.finishedAt, keys: 501 },
+    ...{ directory, time: view.startedAt, keys: 501 },
     keyspaces: [{ name: "kv", keys: 501, placed: 501, equal: 0, overwritten: 0, deleted: 0 }],
   });
   expect(await to.node.kv.query("kv", "large", "get")).toEqual(LARGE);

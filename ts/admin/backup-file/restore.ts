@@ -100,7 +100,7 @@ export async function restoreOpened(
     const { report } = ids;
     return {
       directory,
-      time: backup.view.finishedAt,
+      time: backup.view.startedAt,
       keys,
       keyspaces,
       ...(report && { ids: report }),

@@ -158,7 +158,7 @@ export interface RestoredKeyspace {
 /** The result of `admin.restore`. */
 export interface RestoreView {
   readonly directory: string;
-  /** When the restored backup or restore point was taken, in ISO 8601. */
+  /** When the restored backup or point began, in ISO 8601. It has all earlier acknowledged writes. */
   readonly time: string;
   readonly keys: number;
   readonly keyspaces: readonly RestoredKeyspace[];
@@ -199,7 +199,7 @@ export interface RestoreOptions {
   /** Check and count what the restore would do, and change nothing. */
   readonly dryRun?: boolean | undefined;
   /**
-   * Use the last restore point at or before this time: a `Date`, Unix milliseconds, or text with a
+   * Use the last restore point captured by this time: a `Date`, Unix milliseconds, or text with a
    * time zone, such as `"2026-11-25 14:30 +01:00"`. By default, the latest point is used.
    */
   readonly time?: Date | number | string | undefined;
