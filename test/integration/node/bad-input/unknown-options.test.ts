@@ -155,6 +155,9 @@ const cases: Record<string, readonly Case[]> = {
   "RaftKVFunctions.transaction": [
     { typo: ofCall, call: (options) => node.kv.transaction(async () => undefined, options) },
   ],
+  "RaftKVFunctions.snapshot": [
+    { typo: ofCall, call: (options) => node.kv.snapshot(["kv"], async () => undefined, options) },
+  ],
   "RaftKVFunctions.list": [{ typo: ofList, call: (options) => node.kv.list("kv", options) }],
   "Keyspace.count": [{ typo: ["prefx", "prefix"], call: (options) => keyspace.count(options) }],
   "Keyspace.clear": [{ typo: ["prefx", "prefix"], call: (options) => keyspace.clear(options) }],
