@@ -25,7 +25,13 @@ export function startServer(
   args: readonly string[],
   environment: Record<string, string> = {},
 ): Running {
-  const defaults = ["--data", scratchDirectory(), "--listen", "127.0.0.1:0", "--admin", "0"];
+  const defaults = Object.entries({
+    "--data": scratchDirectory(),
+    "--listen": "127.0.0.1:0",
+    "--admin": "0",
+  })
+    .filter(([name]) => !args.includes(name))
+    .flat();
   return startRaftKv(["serve", ...defaults, ...args], environment);
 }
 
