@@ -203,8 +203,9 @@ it("returns a queue with an archive, copies it, and restores schedules", async (
   await schedules.run("later", { every: HOUR_MS }, () => undefined);
   const restore = (name: string, options: object) =>
     fleet.admin.restore(directory, { keyspaces: [name], ...options });
-  const [dry] = (await restore("jobs", { overwrite: true, dryRun: true })).keyspaces;
-  expect(dry?.deleted).toBeGreaterThan(0);
+  const dryRun = () => restore("jobs", { overwrite: true, dryRun: true });
+  // Jobs move to keys of their own in the background.
+  await expect.poll(async () => (await dryRun()).keyspaces[0]?.deleted).toBeGreaterThan(0);
   await restore("jobs", { exact: true });
   expect(await queue.counts()).toMatchObject({ waiting: 300 });
   await restore("jobs", { as: "jobs-before" });

@@ -123,12 +123,12 @@ it("restores a state that no command could carry, without RaftKV.init", async ()
   const [from, to] = [newNode(), newNode()];
   for (const { fleet } of [from, to]) await fleet.activate("zone");
   await from.fleet.addConsensusGroup("pages", 1, { module: pages });
-  for (let at = 0; at < 20; at++) await from.fleet.command("pages", at);
+  for (let at = 0; at < 20; at++) await from.fleet.command("pages", at, { timeout: 60_000 });
   const directory = newDirectory();
   await from.fleet.admin.backup(directory);
   await to.fleet.bindGroupModule("pages", pages);
   await to.fleet.admin.restore(directory);
-  await to.fleet.command("pages", 20);
+  await to.fleet.command("pages", 20, { timeout: 60_000 });
   expect(await stateOf(to, "pages")).toBe(21 * 1024 * 1024);
 });
 

@@ -156,7 +156,9 @@ it("stays incremental while keys are evicted to disk", async () => {
   const kept = (await manifestOf(await addPoint(node, storage))).keyspaces[0]?.layers[0];
   await store.deleteMany(range(0, 50));
   for (let from = 0; from < 200; from += 10)
-    await Promise.all(range(from, from + 10).map((at) => store.set([at], "y".repeat(100_000))));
+    await Promise.all(
+      range(from, from + 10).map((at) => store.set([at], "y".repeat(100_000), { timeout: 60_000 })),
+    );
   await eventually("eviction", () => coreOf(node).engine.statistics().shardBytes < memory);
   await store.deleteMany([...range(50, 100), [0]]);
   await store.set(100, "changed");

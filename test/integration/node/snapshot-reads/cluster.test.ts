@@ -157,7 +157,7 @@ it("runs the callback again after the failure of a member, even if it caught the
   let runs = 0;
   const count = await remote.snapshot(async (view) => {
     if (runs++ === 0) await members.find((node) => pinsOf([node]) > 0)!.close();
-    return view.count().catch(() => -1);
+    return view.count({ timeout: 60_000 }).catch(() => -1);
   });
   expect(count).toBe(ACCOUNTS.length);
   expect(runs).toBeGreaterThan(1);

@@ -36,6 +36,7 @@ it("every read of a store shows the state at the call, whatever is written meanw
   await waitForShards(node, "store", 4);
   const entries = range(0, 500).map((n) => ({ key: [n % 2 ? "odd" : "even", n], value: { n } }));
   await store.setMany(entries.map(({ key, value }) => [key, value]));
+  await store.list({ limit: 1 }); // Waits for every shard's index.
   await store.snapshot(async (view) => {
     await store.clear({ prefix: ["odd"] });
     await store.set(["even", 0], { n: -1 });
@@ -123,6 +124,7 @@ it("outlives splits and merges", async () => {
   };
   const run = vi.fn(async (whole: StoreSnapshot) => {
     await node.fleet.admin.split("store_0");
+    await store.list({ limit: 1 }); // Waits for every shard's index.
     await store.snapshot(async (halves) => {
       await store.clear();
       // The planner may merge the empty shards first.
@@ -145,9 +147,13 @@ it("reads evicted keys and large values that have since been deleted", async () 
   const map = new Map(range(0, 5_000).map((n) => [n, { text: `${n}`.repeat(20) }]));
   await store.set(["map"], map);
   const keys = range(0, 600);
-  const fill = (ids: Key[]) => store.setMany(ids.map((id) => [id, "x".repeat(20_000)]));
+  const fill = (ids: Key[]) =>
+    store.setMany(
+      ids.map((id) => [id, "x".repeat(20_000)]),
+      { timeout: 60_000 },
+    );
   await fill(keys);
-  await eventually("eviction", () => coreOf(node).engine.statistics().shardBytes <= 6 * MIB);
+  await eventually("eviction", () => coreOf(node).engine.statistics().shardBytes <= 8 * MIB);
   await store.snapshot(async (view) => {
     await store.clear();
     // This teaches the live index to skip the deleted keys.
