@@ -7,6 +7,7 @@ export type { GroupWithoutLeader, MemberState } from "../admin/group-survey.ts";
 export type { DrainOptions } from "../admin/maintenance.ts";
 export type * from "../admin/types.ts";
 export type { Key, KeyRefusal } from "../base/codec/key.ts";
+export type { KeyPrefix } from "../base/codec/key-prefix.ts";
 export { copyValue } from "../base/codec/value.ts";
 export type { Durability, GroupDurability } from "../base/durability.ts";
 export {
@@ -50,7 +51,10 @@ export type {
 } from "../config/logging/events.ts";
 export type { AdminOptions, DashboardOptions } from "../config/options/admin-options.ts";
 export type { AdminSettings } from "../config/options/admin-settings.ts";
-export type { RestorePointOptions } from "../config/options/backup-options.ts";
+export type {
+  RestorePointOptions,
+  RestorePointSettings,
+} from "../config/options/backup-options.ts";
 export type {
   CallOptions,
   CommandOptions,

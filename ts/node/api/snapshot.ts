@@ -27,7 +27,12 @@ const READ_METHODS = ["query", "queryMany", "list", "entries", "count", "keys", 
 type ReadMember = "name" | (typeof READ_METHODS)[number];
 
 /** What a snapshot can include: a keyspace's handle or name, or a store. */
-export type SnapshotSource = TransactionKeyspace | { in(view: Snapshot): unknown };
+export type SnapshotSource =
+  | TransactionKeyspace
+  | {
+      /** Returns the store's reads as of the snapshot. */
+      in(view: Snapshot): unknown;
+    };
 
 /** The methods of a keyspace that read, as of a snapshot. For a model, `at` offers its queries. */
 export type KeyspaceSnapshot<Space> = Space extends string
