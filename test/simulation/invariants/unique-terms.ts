@@ -22,6 +22,19 @@ export interface Person {
   writes: (readonly [series: string, at: number])[];
 }
 
+/** The entry that took an email from a key, and when it was committed. */
+interface Loss {
+  readonly time: number;
+  readonly group: number;
+  readonly index: number;
+}
+
+/** The time at which a call began, and the index that each group's leader had applied by then. */
+export interface CallStart {
+  readonly time: number;
+  readonly applied: ReadonlyMap<number, number>;
+}
+
 /** Applies the keyspace's entries as they commit, outside any node. */
 export class UniqueTermsChecker {
   /** Set once the index has been reported ready. Duplicates are allowed until then. */
@@ -33,7 +46,7 @@ export class UniqueTermsChecker {
   /** Each key's last committed email. A locked key's may have been replaced already. */
   private readonly emails = new Map<string, { email: string | undefined; isLocked: boolean }>();
   /** When each key gave up each email, by `email key`. */
-  private readonly heldUntil = new Map<string, number>();
+  private readonly heldUntil = new Map<string, Loss>();
   private readonly applied = new Set<string>();
   private readonly refused = new Set<string>();
 
@@ -46,7 +59,7 @@ export class UniqueTermsChecker {
       if (shard === null) return;
       const before = shard.info();
       shard.apply(index, body as Uint8Array);
-      this.read(shard, before.end);
+      this.read(shard, before.end, { time: world.time.now, group: group.id, index });
     });
   }
 
@@ -61,11 +74,28 @@ export class UniqueTermsChecker {
     if (this.applied.has(`${series}/${at}`)) throw new Error(`the refused ${series} took effect`);
   }
 
-  /** Checks that another key has had one of the emails since a refused call began. */
-  checkViolation(wanted: ReadonlyMap<string, string>, since: number): void {
-    const hasHeld = (other: string, email: string) =>
-      this.emails.get(other)?.email === email ||
-      (this.heldUntil.get(`${email} ${other}`) ?? -1) >= since;
+  /** Call when a write begins, for `checkViolation`. */
+  callStart(): CallStart {
+    const { world } = this;
+    const applied = new Map<number, number>();
+    for (const id of this.groups) {
+      const open = world.engine(world.groups.get(id)?.leader ?? 0)?.open.get(id);
+      if (open !== undefined) applied.set(id, open.deliveredIndex);
+    }
+    return { time: world.time.now, applied };
+  }
+
+  /**
+   * Checks that another key has had one of the emails since a refused call began. A committed write
+   * is still concurrent with the call until its leader has applied it.
+   */
+  checkViolation(wanted: ReadonlyMap<string, string>, since: CallStart): void {
+    const hasHeld = (other: string, email: string) => {
+      if (this.emails.get(other)?.email === email) return true;
+      const loss = this.heldUntil.get(`${email} ${other}`);
+      if (loss === undefined) return false;
+      return loss.time >= since.time || loss.index > (since.applied.get(loss.group) ?? Infinity);
+    };
     const isJustified = [...wanted].some(([key, email]) =>
       [...this.keys.keys()].some((other) => other !== key && hasHeld(other, email)),
     );
@@ -85,7 +115,7 @@ export class UniqueTermsChecker {
   }
 
   /** A key that one entry both changes and hands off is still readable afterwards. */
-  private read(shard: StandaloneShard, formerEnd: number): void {
+  private read(shard: StandaloneShard, formerEnd: number, loss: Loss): void {
     const { start, end } = shard.info();
     const words = new Uint32Array(2);
     for (const [key, bytes] of this.keys) {
@@ -93,7 +123,7 @@ export class UniqueTermsChecker {
       if (words[0]! < start || words[0]! >= Math.max(end, formerEnd)) continue;
       const person = personAt(shard, bytes);
       const former = this.emails.get(key)?.email;
-      if (former !== person?.email) this.heldUntil.set(`${former} ${key}`, this.world.time.now);
+      if (former !== person?.email) this.heldUntil.set(`${former} ${key}`, loss);
       this.emails.set(key, { email: person?.email, isLocked: shard.mayBeLocked(bytes) });
       this.checkWrites(key, person?.writes ?? []);
     }

@@ -158,7 +158,7 @@ export class UniqueIndexTasks {
   }
 
   private async judge(writes: ReadonlyMap<string, Write>, call: Promise<unknown>): Promise<void> {
-    const since = this.world.time.now;
+    const since = this.checker.callStart();
     try {
       await call;
     } catch (error) {
