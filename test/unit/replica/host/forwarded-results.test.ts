@@ -1,4 +1,5 @@
 /** Results forwarded to nodes that have no replica of the group. */
+
 import { expect, test } from "vitest";
 import { decodeValue, encodeValue } from "../../../../ts/base/codec/value.ts";
 import { DataMachine } from "../../../../ts/replica/machine/data-machine.ts";
@@ -12,6 +13,7 @@ import {
   type StateMachine,
 } from "../../../../ts/replica/machine/machine.ts";
 import { packResult } from "../../../../ts/replica/machine/result.ts";
+import { causeOf, thrownText } from "../../../../ts/replica/machine/thrown.ts";
 import { entryOf, events, hostOf, type SentBatch } from "./support.ts";
 
 const GROUP = 9;
@@ -98,7 +100,8 @@ test("a node without a replica receives the same results as a node with one", ()
   // The thrown error is delivered with the result, but a replica does not retain it.
   const kept = ([request, result]: readonly [number, Result]) => [request, packResult(result)];
   expect(caller.settled.map(kept)).toEqual(replica.settled.map(kept));
-  expect(caller.settled[2]![1]).toMatchObject({ thrown: { message: "no" } });
+  const { thrown } = caller.settled[2]![1] as Refusal;
+  expect(causeOf(thrownText(thrown))).toMatchObject({ message: "no" });
   expect(replica.settled[2]![1]).toMatchObject({ thrown: undefined });
   expect(caller.settled.map(([request]) => request)).toEqual([10, 11, 12, 13, 14]);
   expect(caller.settled[2]![1]).toBeInstanceOf(Refusal);
