@@ -6,7 +6,7 @@
  * `RAFT_KV_TEST_WORK=1` prints every measurement.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { connect, type RaftKVClient, type RaftKVNode } from "../../../ts/index.ts";
+import { connect, type RaftKVClient, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { combine, observeEngines, type Work, workSoFar } from "./work.ts";
 
@@ -107,9 +107,26 @@ async function measure<Subject>(
   }));
   if (prepare) await Promise.all(calls.map((call) => prepare(subject, call)));
   const before = await workSoFar(cluster.nodes);
-  if (callers > 1) await Promise.all(calls.map((call) => run(subject, call)));
-  else for (const call of calls) await run(subject, call);
+  if (callers > 1) {
+    const running = calls.map((call) => run(subject, call));
+    // After a failure, no call may reach into the next measurement.
+    await Promise.allSettled(running);
+    await Promise.all(running);
+  } else for (const call of calls) await run(subject, call);
   return combine(await workSoFar(cluster.nodes), before, (a, b) => (a - b) / calls.length);
+}
+
+/** A stall of the machine can fail calls. An operation that fails every measurement fails its test. */
+async function despiteStalls(measurement: () => Promise<Work>): Promise<Work> {
+  for (let count = 1; ; count++) {
+    try {
+      return await measurement();
+    } catch (error) {
+      const isSlow = error instanceof RaftKVError && ["TIMEOUT", "OVERLOADED"].includes(error.code);
+      if (!isSlow || count === MEASUREMENTS_MAX) throw error;
+      console.warn(`measuring again after: ${error.message}`);
+    }
+  }
 }
 
 /** Describes each kind of work that grew too much. */
@@ -162,7 +179,9 @@ export function scales<Subject>(title: string, suite: Suite<Subject>): void {
       for (const keys of suite.isOneKey ? ["many keys"] : ["one key", "many keys"]) {
         const growth = await findGrowth(slack, async ({ origin, size, callers }) => {
           const subject = subjects.get(`${origin} ${size}`)!;
-          const work = await measure(subject, operation, callers, keys === "one key");
+          const work = await despiteStalls(() =>
+            measure(subject, operation, callers, keys === "one key"),
+          );
           if (process.env.RAFT_KV_TEST_WORK) {
             console.log(title, name, keys, origin, callers, size, JSON.stringify(work));
           }
