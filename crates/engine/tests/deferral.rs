@@ -139,13 +139,19 @@ async fn leadership_transfer_sends_the_batch() {
 async fn holder_of_a_read_lease_is_not_deferred() {
     let shard = Shard::start(5, without_timers).await;
     (0..3).for_each(|it| shard.engine(it).allow_read_leases(GROUP, Some("1")));
-    until("an append", || async {
-        shard.engine(DEFERRED).request_read_lease(GROUP, 1_000_000);
-        shard.write(1).await;
+    let request = || shard.engine(DEFERRED).request_read_lease(GROUP, 1_000_000);
+    until("the batch sent by the grant alone", || async {
+        request();
         shard.appends()[1] > 0
     })
     .await;
-    assert!(shard.keys.get() < 200, "the batch was not full");
+    until("an append per entry", || async {
+        request();
+        shard.appends();
+        shard.write(20).await;
+        shard.appends()[1] >= 20
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

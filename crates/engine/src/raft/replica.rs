@@ -210,13 +210,16 @@ impl Replica {
         };
         let (grants, term) = (&self.read_grants, request.term);
         grants.check_policy(node, request, info.changes, keeps_up)?;
-        grants.grant(
+        let grant = grants.grant(
             (node, number),
             term,
             info.applied,
             &self.lease,
             &self.stamper,
-        )
+        )?;
+        // Commits now wait for the follower, and its lease for the entries up to the barrier.
+        self.end_deferral(node);
+        Ok(grant)
     }
 
     /// Grants or renews the read lease of a node without a replica.

@@ -96,7 +96,7 @@ impl Replica {
     }
 
     /// Sends what is being held for a follower.
-    pub(super) fn end_deferral(&self, node: u64) {
+    pub(in crate::raft) fn end_deferral(&self, node: u64) {
         if let Some(ended) = self.follower(node, |it| it.deferral.clone()) {
             ended.notify_one();
         }
