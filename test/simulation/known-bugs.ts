@@ -391,7 +391,7 @@ const TASK_BUGS: readonly KnownBug[] = [
     inject: () => patch(Watch.prototype, "groups", byName),
     violation: /registrations .* are seen together/,
     tasks: ["removals"],
-    seed: 8,
+    seed: 5,
   },
   {
     name: "shards keep the options that they were made with",

@@ -21,6 +21,8 @@ const ONE_SHARD = { maxShards: 1 };
 const LOAD = { keyspace: "counts", clients: 4, keys: 20, pause: 5 };
 const SECRET = "k3jq8vn2x7c5m1z9b4t6y0w8e2r5u7i3o1p9";
 const REGIONS = { heartbeatInterval: 500, electionTimeout: 3_000, secret: SECRET };
+/** `slowDown` needs this, because the proxies recognize a node by its handshake. */
+const PLAINTEXT = { insecure: true };
 
 async function clusterWithProxies(count: number, options: ProcessOptions = {}) {
   const addresses = await freeAddresses(count);
@@ -47,7 +49,7 @@ async function slowNetworks(node: ProcessNode): Promise<string[]> {
 }
 
 it("a leader with a slow network reports it, transfers leadership and does not regain it", async () => {
-  const { nodes, slowDown } = await clusterWithProxies(3);
+  const { nodes, slowDown } = await clusterWithProxies(3, PLAINTEXT);
   await beginCounting(nodes, ONE_SHARD);
   const far = await leaderOf(nodes, "counts_0");
   const others = nodes.filter((node) => node !== far);
@@ -67,7 +69,7 @@ it("a leader with a slow network reports it, transfers leadership and does not r
 });
 
 it("a node can leave when its preferred transferee has a slow network", async () => {
-  const { nodes, slowDown } = await clusterWithProxies(4);
+  const { nodes, slowDown } = await clusterWithProxies(4, PLAINTEXT);
   await Promise.all(nodes.map((node) => node.activate()));
   await Promise.all(
     nodes.map((node) => node.call("open", "counts", { minShards: 8, maxShards: 8 })),
