@@ -35,7 +35,8 @@ export const idleQueues: Workload = {
   title: "CPU of three processes with workers on many empty queues",
   run: async ({ directory, extent }) => {
     const [queues, waits] = [extent.idleGroups, extent.name !== "tiny"];
-    const watchMs = waits ? 15_000 : 250;
+    // A tenth of the queues poll every 30 s, so only a multiple of that gives the mean.
+    const watchMs = waits ? 60_000 : 250;
     const values = await measureIdleQueues(directory, { queues, watchMs, waits });
     const what = `CPU of the busiest process, ${queues} idle queues with workers`;
     const measure = { what, unit: "% of a core", values: [Math.max(...values)], goal: 5 };

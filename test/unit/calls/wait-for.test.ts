@@ -1,6 +1,8 @@
 /** The polling schedule of `waitFor`. */
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
+import { BACKGROUND_INTERVAL_MS } from "../../../ts/base/limits.ts";
 import {
+  backgroundInterval,
   WAIT_BUSY_CHANGES,
   WAIT_BUSY_MS,
   WAITS_AT_INTERVAL_MAX,
@@ -81,3 +83,13 @@ it.each([undefined, false])(
     expect(held).toEqual([ref ?? true]);
   },
 );
+
+it("the background waits of many keyspaces poll in ten equal batches per interval", () => {
+  const batches = new Map<number, number>();
+  for (let keyspace = 0; keyspace < 1_000; keyspace++) {
+    const delay = backgroundInterval(keyspace);
+    batches.set(delay, (batches.get(delay) ?? 0) + 1);
+  }
+  expect([...batches.values()]).toEqual(Array(10).fill(100));
+  expect(Math.max(...batches.keys())).toBeLessThanOrEqual(BACKGROUND_INTERVAL_MS);
+});

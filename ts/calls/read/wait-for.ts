@@ -46,8 +46,11 @@ export interface BackgroundWait<Answer>
 
 /** The feature level from which leaders keep the subscriptions of background waits. */
 export const BACKGROUND_WAIT_LEVEL = 4;
-/** Spreads the polls of consecutive keyspaces over the interval, by the golden ratio. */
-const PHASE_MS = Math.round(0.618034 * BACKGROUND_INTERVAL_MS);
+/**
+ * Consecutive keyspaces poll this far apart, so a tenth of them poll together. Their groups then
+ * share heartbeats and the updates of the list of quiescent groups.
+ */
+const PHASE_MS = BACKGROUND_INTERVAL_MS / 10;
 
 /** The time to a keyspace's next background poll. All processes share it, to wake the group once. */
 export function backgroundInterval(keyspace: number): number {
