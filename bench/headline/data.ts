@@ -51,7 +51,7 @@ export function drawKeys(data: DataSet, count: number): string[] {
   return Array.from({ length: count }, () => {
     const point = Math.random() * total;
     let low = 0;
-    for (let high = data.keys - 1; low < high; ) {
+    for (let high = data.keys - 1; low < high;) {
       const middle = (low + high) >> 1;
       if ((cumulative[middle] ?? total) > point) high = middle;
       else low = middle + 1;

@@ -22,7 +22,7 @@ export async function runArrivals(
     if (planned >= from) record(latencies, now - planned);
     if (now >= from && now < to) operations++;
   };
-  for (let planned = sharedNow(); planned < to && failures.length === 0; ) {
+  for (let planned = sharedNow(); planned < to && failures.length === 0;) {
     while (sharedNow() < planned) await sleep(planned - sharedNow());
     requests.push(request(planned).catch((error: unknown) => void failures.push(error)));
     planned -= (Math.log(1 - Math.random()) * 1000) / perSecond;

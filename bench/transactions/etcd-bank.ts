@@ -25,7 +25,7 @@ function accountsOf({ responses }: EtcdTxnReply) {
 /** One request reads both accounts. A failed commit returns them too, so a retry is one request. */
 async function transfer({ kv }: EtcdClient, from: string, to: string, amount: number) {
   const reads = [read(from), read(to)];
-  for (let reply = await kv.txn({ success: reads }); ; ) {
+  for (let reply = await kv.txn({ success: reads }); ;) {
     const [source, target] = accountsOf(reply);
     if (source === undefined || target === undefined || source.balance < amount) {
       throw insufficientFunds(from);

@@ -55,7 +55,7 @@ export class Tellers {
     let [abandoned, worstMs] = [0, 0];
     const call = async (transfer: Transfer) => {
       let count = 0;
-      for (let before = sharedNow(); before < window.to; ) {
+      for (let before = sharedNow(); before < window.to;) {
         const [from, to] = draw();
         const amount = 1 + Math.floor(Math.random() * AMOUNT_MAX);
         const isDone = await transfer(from, to, amount);

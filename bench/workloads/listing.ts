@@ -70,7 +70,7 @@ export const orderedFilling: Workload = {
 /** Lists pages with their values from random keys, one at a time. Returns the median in ms. */
 async function pageTime({ keyspace }: Store, keys: number, seconds: number): Promise<number> {
   const times: number[] = [];
-  for (const end = performance.now() + 1000 * seconds; performance.now() < end; ) {
+  for (const end = performance.now() + 1000 * seconds; performance.now() < end;) {
     // Keys sort as strings, so those that start with 9 come last and may not fill a page.
     const start = `key-${Math.floor(Math.random() * 0.9 * keys)}`.replace("key-9", "key-8");
     const since = performance.now();

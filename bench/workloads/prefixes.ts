@@ -39,7 +39,7 @@ async function listAndDelete(store: Store): Promise<number> {
     store.list({ prefix: PREFIX, limit: PAGE_ENTRIES, values: false, cursor });
   const remove = ({ key }: { key: Key }) => store.delete(key);
   let deleted = 0;
-  for (let page = await list(); ; ) {
+  for (let page = await list(); ;) {
     const next = page.cursor === undefined ? undefined : list(page.cursor);
     deleted += (await Promise.all(page.entries.map(remove))).filter(Boolean).length;
     if (next === undefined) return deleted;

@@ -14,7 +14,7 @@ async function rateOf(write: (turn: number) => Promise<number>): Promise<number>
   const start = performance.now();
   let written = 0;
   const caller = async (_: unknown, at: number) => {
-    for (let turn = at * KEYS_PER_CALL; performance.now() < start + ROUND_MS; ) {
+    for (let turn = at * KEYS_PER_CALL; performance.now() < start + ROUND_MS;) {
       const count = await write(turn);
       turn += count;
       written += count;

@@ -258,7 +258,7 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
   }
 
   async waitForMember(id: number, node: number): Promise<void> {
-    for (const end = this.world.time.now + 1_000; this.world.time.now < end; ) {
+    for (const end = this.world.time.now + 1_000; this.world.time.now < end;) {
       const group = this.led(id);
       const engine = this.world.engine(node);
       const open = engine?.open.get(id);

@@ -138,7 +138,7 @@ export class NativeShardEngine extends EngineCore {
     const found: Uint8Array[] = [];
     const sought = Buffer.from(keys);
     // Return at most three records, to exercise partial responses.
-    for (let at = 0; at < sought.length && found.length < 2 * 3; ) {
+    for (let at = 0; at < sought.length && found.length < 2 * 3;) {
       const length = sought.readUInt32LE(at);
       const record = this.findRecord(group, sought.subarray(at + 4, at + 4 + length));
       const bytes = Buffer.alloc(4);
@@ -274,7 +274,7 @@ export class NativeShardEngine extends EngineCore {
 
   async waitForChanges(group: number, after: number, wait: number): Promise<boolean> {
     const { time } = this.world;
-    for (const end = time.now + wait; time.now < end && this.open.has(group); ) {
+    for (const end = time.now + wait; time.now < end && this.open.has(group);) {
       // The resume index is at offset 1.
       if ((this.changes(group, after, 0, 0)?.readDoubleLE(1) ?? after) > after) return true;
       await time.pause(this.owner, time.between(1, LOOKUP_MS_MAX));
@@ -321,7 +321,7 @@ export class NativeShardEngine extends EngineCore {
 
   async shardChecksum(group: number, index: number): Promise<string | null> {
     const { time } = this.world;
-    for (const end = time.now + 5_000; time.now < end && this.open.has(group); ) {
+    for (const end = time.now + 5_000; time.now < end && this.open.has(group);) {
       if ((this.open.get(group)?.deliveredIndex ?? 0) >= index) break;
       await time.pause(this.owner, 10);
     }
@@ -400,7 +400,7 @@ export class NativeShardEngine extends EngineCore {
     const group = this.world.groups.get(id);
     if (group === undefined || replies.length === 0) return;
     this.publishCommitIndex(group, index);
-    for (let at = 0; at < replies.length; ) {
+    for (let at = 0; at < replies.length;) {
       const [ticket, start] = [Number(replies.readBigUInt64LE(at)), at + 12];
       at = start + replies.readUInt32LE(at + 8);
       this.completeRun(ticket, RUN_OUTCOME.done, replies.subarray(start, at));

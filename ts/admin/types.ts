@@ -2,12 +2,7 @@
 
 /** Any JSON value. */
 export type Json =
-  | null
-  | boolean
-  | number
-  | string
-  | readonly Json[]
-  | { readonly [name: string]: Json };
+  null | boolean | number | string | readonly Json[] | { readonly [name: string]: Json };
 
 /** A range transfer in progress. */
 export interface TransferView {

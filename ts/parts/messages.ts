@@ -160,7 +160,7 @@ export class Messages {
 
   private async flush(): Promise<void> {
     this.isFlushScheduled = false;
-    for (let left = this.waiting.length; left > 0; ) {
+    for (let left = this.waiting.length; left > 0;) {
       const batch = this.nextBatch();
       left -= batch.length;
       const messages = batch.map(({ message }) => message);
@@ -192,7 +192,7 @@ export class Messages {
   private async runWatch(begun: () => void, failed: (error: unknown) => void): Promise<void> {
     const { signal } = this.closed;
     let hasBegun = false;
-    for (let from = ""; !signal.aborted; ) {
+    for (let from = ""; !signal.aborted;) {
       let changes: Watch<string, readonly Message[]> | undefined;
       let hasGap: boolean = hasBegun && from === "";
       try {

@@ -16,8 +16,7 @@ const STEPS_MAX = 20_000_000;
 const SHOWN_MAX = 12;
 
 export type Verdict =
-  | { readonly linearizable: true }
-  | { readonly linearizable: false; readonly fault: string };
+  { readonly linearizable: true } | { readonly linearizable: false; readonly fault: string };
 
 /** A call or return event in a doubly linked list. */
 interface HistoryEvent {

@@ -51,7 +51,7 @@ export class QueueWork {
   async drain(limit) {
     const worker = this.queue.work(({ id }) => this.write("ran", id), { concurrency: 50 });
     let left = Number.POSITIVE_INFINITY;
-    for (const end = performance.now() + limit; left > 0 && performance.now() < end; ) {
+    for (const end = performance.now() + limit; left > 0 && performance.now() < end;) {
       await sleep(POLL_MS);
       const { waiting, active } = await this.queue.counts();
       left = waiting + active;

@@ -33,7 +33,7 @@ function* splitting(sender: Group, receiver: Group): Generator<void, void> {
   sender.tell(shardCommand.begin(1, range, receiver.group));
   const { since } = (sender.read(shardRead.status()) as StatusReply).status;
   yield;
-  for (let cursor: number | null = HALF; cursor !== null; ) {
+  for (let cursor: number | null = HALF; cursor !== null;) {
     const chunk = sender.read(shardRead.chunk(1, cursor, 100)) as ChunkReply;
     receiver.tell(shardCommand.install(1, chunk.entries));
     cursor = chunk.cursor;
@@ -41,7 +41,7 @@ function* splitting(sender: Group, receiver: Group): Generator<void, void> {
   }
   const reply = sender.tell(shardCommand.handOver(1));
   if (!("certificate" in reply)) throw new Error("no certificate");
-  for (let after = since as number, left = 1; left > 0; ) {
+  for (let after = since as number, left = 1; left > 0;) {
     const changes = sender.read(shardRead.changes(1, after, 100)) as ChangesReply;
     receiver.tell(shardCommand.install(1, changes.entries));
     ({ watermark: after, left } = changes);

@@ -174,7 +174,7 @@ it("a cached value expires", async () => {
   const soon = 150;
   await store.set("key", 2, { ttl: soon });
   const end = engine.timeOfDay() + soon;
-  for (let isOver = false; !isOver; ) {
+  for (let isOver = false; !isOver;) {
     isOver = engine.timeOfDay() > end;
     const value = await store.get("key");
     if (isOver) expect(value).toBeUndefined();

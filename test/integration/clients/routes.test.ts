@@ -45,7 +45,7 @@ async function writeDuring(counts: Counts, change: () => Promise<void>): Promise
     await counts.command(key, "remove", PATIENT);
   };
   const watch = async () => {
-    for (let removed = 0; removed < KEYS.length; ) {
+    for (let removed = 0; removed < KEYS.length;) {
       const { value } = await changes.next();
       if (!value) throw new Error("the watch ended");
       expect(value.before).toBe(seen.get(value.key));

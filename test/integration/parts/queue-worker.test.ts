@@ -174,7 +174,7 @@ it("renews a lease with each progress report", async () => {
   await near.add("job");
   const aborted: boolean[] = [];
   await using _ = far.work(async ({ signal, updateProgress }) => {
-    for (const end = Date.now() + 1.2 * LEASE; Date.now() < end; ) await updateProgress(1);
+    for (const end = Date.now() + 1.2 * LEASE; Date.now() < end;) await updateProgress(1);
     aborted.push(signal.aborted);
   });
   await waitUntilDrained(near);

@@ -300,7 +300,7 @@ function listKeys({ records }: Arrival): Buffer {
 /** The data of the event "put answers", given the round's apply result. */
 function encodeAnswers({ records }: Arrival, result: Uint8Array): Buffer {
   const answers = new Map<number, Uint8Array>();
-  for (const reader = new Reader(result); reader.at < result.length; ) {
+  for (const reader = new Reader(result); reader.at < result.length;) {
     if (readVarint(reader) !== REFUSED_ITEM) throw new Error("a round has an unexpected effect");
     const [section] = [readVarint(reader), readVarint(reader)];
     const start = reader.at;

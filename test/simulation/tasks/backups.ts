@@ -145,7 +145,7 @@ async function readKeyspace(
       pieces.push(piece);
     }
   };
-  for (let from = 0; from < HASH_END; ) {
+  for (let from = 0; from < HASH_END;) {
     const range = await source.open(keyspace, from);
     if (range.start !== from || range.end <= from) {
       throw new Error(`a backup asks for ${from}, and gets [${range.start}, ${range.end})`);
@@ -163,7 +163,7 @@ async function readKeyspace(
 
 function add(backup: Backup, { start, end }: OpenedRange, piece: EntryChunk): void {
   const before = backup.entries.size;
-  for (const reader = new Reader(piece.entries); reader.at < piece.entries.length; ) {
+  for (const reader = new Reader(piece.entries); reader.at < piece.entries.length;) {
     const entry = readEntry(reader);
     const key = entry.key as string;
     if (backup.entries.has(key)) throw new Error(`a backup has ${key} twice`);

@@ -118,7 +118,7 @@ export class Operator {
   private async pages(site: TaskProcess): Promise<void> {
     const there = this.keys.filter((key) => this.calls.acknowledgedOn(key).size > 0);
     const found: unknown[] = [];
-    for (let from: number | null = 0; from !== null; ) {
+    for (let from: number | null = 0; from !== null;) {
       const page = await site.fleet.admin.keys(KEYSPACE, { from, limit: 7 });
       found.push(...page.keys);
       from = page.next;

@@ -176,7 +176,7 @@ export class TaskRunner {
   private async waitForCrash({ name }: Task, site: TaskProcess): Promise<string> {
     const { time } = this.world;
     this.open.add(site);
-    for (const end = time.now + TASK_MS_MAX; site.owner.alive && this.open.has(site); ) {
+    for (const end = time.now + TASK_MS_MAX; site.owner.alive && this.open.has(site);) {
       if (time.now > end) time.fail(new Error(`${name} at ${site.name} is not settled`));
       await time.pause(undefined, POLL_MS);
     }

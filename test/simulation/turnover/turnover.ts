@@ -128,7 +128,7 @@ class Turnover implements Service {
     const { time, world, nodes } = this;
     world.chaos.lost = world.chaos.doubled = time.pick([0, 0, 0.05])!;
     world.chaos.slow = time.pick([0, 0.3])!;
-    for (const end = time.now + time.between(0, TROUBLE_MS); time.now < end; ) {
+    for (const end = time.now + time.between(0, TROUBLE_MS); time.now < end;) {
       await time.run(time.between(0, time.pick([100, 3_000])!));
       const node = time.pick(nodes.filter(({ owner, hasLeft }) => owner.alive && !hasLeft));
       if (node !== undefined) this.injectFault(node);

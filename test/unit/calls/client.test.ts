@@ -256,7 +256,7 @@ describe("a request to an unknown shard", () => {
 
   it("is retried until its deadline, then fails with NO_LEADER", async () => {
     const outcome = settled(client.command(KEYSPACE, "a", 1, call));
-    for (let answered = 0; outcome.length === 0; ) {
+    for (let answered = 0; outcome.length === 0;) {
       vi.advanceTimersByTime(5);
       await tick();
       while (answered < sent.length) {

@@ -19,7 +19,7 @@ export class Timers {
     const timer: Timer = { at, order: this.orders++, callback };
     const { heap } = this;
     heap.push(timer);
-    for (let child = heap.length - 1; child > 0; ) {
+    for (let child = heap.length - 1; child > 0;) {
       const parent = (child - 1) >> 1;
       if (!isBefore(heap[child]!, heap[parent]!)) break;
       [heap[child], heap[parent]] = [heap[parent]!, heap[child]!];
@@ -46,7 +46,7 @@ export class Timers {
     const last = heap.pop()!;
     if (heap.length === 0) return;
     heap[0] = last;
-    for (let parent = 0; ; ) {
+    for (let parent = 0; ;) {
       let least = parent;
       for (const child of [2 * parent + 1, 2 * parent + 2]) {
         if (child < heap.length && isBefore(heap[child]!, heap[least]!)) least = child;

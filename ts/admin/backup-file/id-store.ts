@@ -38,7 +38,7 @@ export async function* idPages(
   { name, number }: Registration,
   first: IdQuery,
 ): AsyncGenerator<readonly CommandId[], void, undefined> {
-  for (let query: IdQuery | null = first; query !== null; ) {
+  for (let query: IdQuery | null = first; query !== null;) {
     const { ids, next }: IdPage = await store.list({ name, number }, query);
     if (ids.length > 0) yield unpackIds(ids);
     query = next;

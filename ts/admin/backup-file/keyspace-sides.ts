@@ -127,7 +127,7 @@ export class KeyspaceSides {
 
   private select(entries: Uint8Array): SavedEntry[] {
     const found: SavedEntry[] = [];
-    for (const reader = new Reader(entries); reader.at < entries.length; ) {
+    for (const reader = new Reader(entries); reader.at < entries.length;) {
       const from = reader.at;
       const image = readEntry(reader);
       if (!this.isSelected(image.key)) continue;

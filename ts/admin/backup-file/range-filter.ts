@@ -7,7 +7,7 @@ import type { EntryChunk } from "./ports.ts";
 /** Returns the chunk's entries that are within the range. There may be none. */
 export function filterChunk({ start, end }: HashRange, { entries }: EntryChunk): EntryChunk {
   const own: Uint8Array[] = [];
-  for (const reader = new Reader(entries); reader.at < entries.length; ) {
+  for (const reader = new Reader(entries); reader.at < entries.length;) {
     const from = reader.at;
     const { hash } = readEntry(reader);
     if (start <= hash && hash < end) own.push(entries.subarray(from, reader.at));

@@ -329,7 +329,7 @@ function keyOf([key]: CommandId): Key {
 
 function entriesOf({ entries }: EntryChunk): [EntryImage, Uint8Array][] {
   const found: [EntryImage, Uint8Array][] = [];
-  for (const reader = new Reader(entries); reader.at < entries.length; ) {
+  for (const reader = new Reader(entries); reader.at < entries.length;) {
     const from = reader.at;
     found.push([readEntry(reader), entries.subarray(from, reader.at)]);
   }

@@ -113,7 +113,7 @@ async function saveKeyspaces(
     };
     const holes = lost.filter((shard) => shard.keyspace === keyspace.name);
     const read = keyspace.shards.filter(({ start }) => holes.every((hole) => hole.start !== start));
-    for (let from = 0; from < HASH_END; ) {
+    for (let from = 0; from < HASH_END;) {
       const hole = holes.find(({ start, end }) => start <= from && from < end);
       const end = read.find(({ start }) => start > from)?.start ?? HASH_END;
       const bounds = { start: from, end };

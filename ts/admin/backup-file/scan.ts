@@ -23,14 +23,14 @@ export async function* scanEntries(
   signal?: AbortSignal,
 ): AsyncGenerator<ScannedEntries, void, undefined> {
   const position = new Position();
-  for (let failures = 0; position.hash < HASH_END; ) {
+  for (let failures = 0; position.hash < HASH_END;) {
     const range = await source.open(keyspace, position.hash, true);
     let [hasYielded, isComplete] = [false, false];
     try {
       const end = range.overlaps ? await ownedEnd(source, keyspace, range) : range.end;
       for await (const chunk of fetchChunks(source, range, () => undefined, signal)) {
         const entries: EntryImage[] = [];
-        for (const reader = new Reader(chunk.entries); reader.at < chunk.entries.length; ) {
+        for (const reader = new Reader(chunk.entries); reader.at < chunk.entries.length;) {
           const entry = readEntry(reader);
           if (entry.hash < end && position.isNew(entry, range)) entries.push(entry);
         }

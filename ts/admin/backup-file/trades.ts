@@ -55,7 +55,7 @@ function* cyclesInOrder(
   const visited = new Set<Trader>();
   for (const first of traders) {
     // A chain may be too long for recursion.
-    for (const path = [first]; !positions.has(first); ) {
+    for (const path = [first]; !positions.has(first);) {
       const trader = path.at(-1) as Trader;
       visited.add(trader);
       const next = awaited(trader).find((it) => !visited.has(it));

@@ -76,7 +76,7 @@ export class CutCoordinator implements CutSource {
   }
 
   async take(keyspaces: readonly CutKeyspace[]): Promise<Cut> {
-    for (const deadline = new Deadline(BACKUP_OWNER_WAIT_MS); ; ) {
+    for (const deadline = new Deadline(BACKUP_OWNER_WAIT_MS); ;) {
       this.ports.checkFollows();
       const begun = performance.now();
       try {
@@ -267,7 +267,7 @@ function planRanges(
   paused: ReadonlyMap<number, PausedShard>,
 ): PlannedRange[] {
   const plan: PlannedRange[] = [];
-  for (let start = 0; start < HASH_END; ) {
+  for (let start = 0; start < HASH_END;) {
     const hole = lost.find((range) => range.start <= start && start < range.end);
     if (hole !== undefined) {
       start = hole.end;

@@ -94,7 +94,7 @@ export class ClusterIdStore implements IdStore {
     work: "backup" | "restore",
     attempt: (entry: KeyspaceEntry) => Promise<T>,
   ): Promise<T> {
-    for (const deadline = new Deadline(BACKUP_OWNER_WAIT_MS); ; ) {
+    for (const deadline = new Deadline(BACKUP_OWNER_WAIT_MS); ;) {
       this.signal?.throwIfAborted();
       this.ports.checkFollows();
       try {

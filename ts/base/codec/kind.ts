@@ -185,7 +185,7 @@ export function isInstance(plain: object): boolean {
 
 /** Whether an object inherits methods or accessors that a copy would lose. */
 export function hasMethods(plain: object): boolean {
-  for (let part = plain; isInstance(part); ) {
+  for (let part = plain; isInstance(part);) {
     part = Object.getPrototypeOf(part);
     if (Reflect.ownKeys(part).some((name) => name !== "constructor")) return true;
   }

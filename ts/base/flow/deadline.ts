@@ -141,7 +141,7 @@ export async function withinDeadline<T>(
   milliseconds: number,
   signal?: AbortSignal,
 ): Promise<T | typeof ENDED> {
-  for (const deadline = new Deadline(milliseconds); ; ) {
+  for (const deadline = new Deadline(milliseconds); ;) {
     const time = Math.ceil(Math.min(milliseconds / CHECKS, milliseconds - deadline.spent));
     const outcome = await within(promise, time, signal);
     if (outcome !== ENDED || signal?.aborted || deadline.isOver()) return outcome;

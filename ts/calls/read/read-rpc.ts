@@ -48,9 +48,7 @@ export type ReadKind = (typeof READ_KIND)[keyof typeof READ_KIND];
 
 /** A result, a leader hint (0 if unknown), or a deferral, which calls for an immediate retry. */
 export type ReadAnswer =
-  | { readonly result: Result; readonly weight: number }
-  | { readonly leader: number }
-  | "put off";
+  { readonly result: Result; readonly weight: number } | { readonly leader: number } | "put off";
 
 /** The attempt timed out, but its reply may still arrive. */
 export interface Overdue {

@@ -103,7 +103,7 @@ function decodeResponse(response: Uint8Array, count: number): unknown[] | null {
   const reader = new Reader(response);
   const results: unknown[] = [];
   try {
-    for (let at = 0; results.length < count; ) {
+    for (let at = 0; results.length < count;) {
       const length = view.getInt32(at, true);
       reader.reset(response, at + 4);
       results.push(length > 0 ? readValue(reader) : length === DECLINED ? NO_RESULT : undefined);

@@ -109,7 +109,7 @@ export async function waitFor<Answer>(
   ask: (round: WaitRound) => Promise<Answer>,
   { call: { signal }, isAwaited, interval, isIdle, scope, afterQuery }: WaitPlan<Answer>,
 ): Promise<Answer> {
-  for (let changes = 0; ; ) {
+  for (let changes = 0; ;) {
     const round = new WaitRound(scope);
     const askedAt = performance.now();
     if (signal !== undefined) onceAborted(signal, round.wake);

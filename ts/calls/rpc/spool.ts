@@ -107,7 +107,7 @@ export class Spool {
     if (node === this.node) return this.take(id);
     try {
       const bytes = new Uint8Array(length);
-      for (let offset = 0; offset < length; ) {
+      for (let offset = 0; offset < length;) {
         const chunk = (await this.call(node, { type: CALL.read, id, offset })) as Uint8Array;
         if (chunk.length === 0) throw interrupted();
         bytes.set(chunk, offset);

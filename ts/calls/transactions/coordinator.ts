@@ -366,7 +366,7 @@ export class Coordinator implements Committer {
     };
     const target = targetOf(keys);
     limit.check();
-    for (let isInDoubt = false; ; ) {
+    for (let isInDoubt = false; ;) {
       const group = this.router.ownerOf(home[0], home[1]);
       if (group === null && !isInDoubt) return "unavailable";
       attempt.mayCommit = true;

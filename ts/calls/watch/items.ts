@@ -141,7 +141,7 @@ export class FeedBatch {
   /** The position of the first item after a log index. */
   firstAfter(after: number): number {
     let low = 0;
-    for (let high = this.length; low < high; ) {
+    for (let high = this.length; low < high;) {
       const middle = (low + high) >> 1;
       if (this.indexAt(middle) > after) high = middle;
       else low = middle + 1;

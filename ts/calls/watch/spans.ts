@@ -86,7 +86,7 @@ export class RecentSpans {
   find(group: number, offset: FeedOffset): Span | undefined {
     const spans = this.groups.get(group) ?? [];
     let low = 0;
-    for (let high = spans.length; low < high; ) {
+    for (let high = spans.length; low < high;) {
       const middle = (low + high) >> 1;
       if (isBefore(offset, (spans[middle] as Span).to)) high = middle;
       else low = middle + 1;

@@ -44,7 +44,7 @@ interface Head {
  */
 export async function findStart(ports: StartPorts, held: readonly HeldRange[]): Promise<Cursor[]> {
   const kept = new Map<number, Head>();
-  for (const deadline = new Deadline(FEED_UNAVAILABLE_MS); ; ) {
+  for (const deadline = new Deadline(FEED_UNAVAILABLE_MS); ;) {
     const groups = ports.groups();
     const heads = new Map(kept);
     const round = Promise.all(

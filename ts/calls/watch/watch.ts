@@ -320,7 +320,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   /** Waits for the keyspace, since a token may come from a node with a newer directory. */
   private async findKeyspace(): Promise<void> {
     await this.ports.lookUp?.();
-    for (const deadline = new Deadline(FEED_UNAVAILABLE_MS); this.groups().length === 0; ) {
+    for (const deadline = new Deadline(FEED_UNAVAILABLE_MS); this.groups().length === 0;) {
       if (this.failure !== undefined) throw this.failure;
       if (deadline.isOver()) throw historyGone();
       this.ports.missed?.();
@@ -437,7 +437,7 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   private isIncluded(group: number, { index, hash }: ChangedKey): boolean {
     if (this.pages.length === 0) return false;
     let low = 0;
-    for (let high = this.pages.length; low < high; ) {
+    for (let high = this.pages.length; low < high;) {
       const middle = (low + high) >> 1;
       if ((this.pages[middle] as ScannedRange).end <= hash) low = middle + 1;
       else high = middle;

@@ -13,10 +13,7 @@ const FOLLOWERS_POLL_MS = 50;
 
 /** The names of the lifecycle hook functions. */
 export type GroupEvent =
-  | "onElected"
-  | "onFollowerAdded"
-  | "onFollowerRemoved"
-  | "onRestoredFromFiles";
+  "onElected" | "onFollowerAdded" | "onFollowerRemoved" | "onRestoredFromFiles";
 
 /** Delivers lifecycle events to a group's hook. */
 export interface GroupEventListener {

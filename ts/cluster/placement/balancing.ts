@@ -13,8 +13,7 @@ import { nextTargets, wantedTarget } from "./targets.ts";
 
 /** A command in a balancing round. */
 export type BalancingCommand =
-  | ConfirmTargets
-  | { readonly type: "balance"; readonly limit: number };
+  ConfirmTargets | { readonly type: "balance"; readonly limit: number };
 
 /** A planned round. */
 export interface BalancingRound {

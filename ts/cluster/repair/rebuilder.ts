@@ -198,7 +198,7 @@ export class ReplicaRebuilder {
       readonly index: number;
       readonly preamble: Uint8Array;
     };
-    for (let piece: unknown = preamble; piece !== null; ) {
+    for (let piece: unknown = preamble; piece !== null;) {
       // Fetch the next chunk while this one is written.
       const added = quarantine.add(piece as Uint8Array, piece === preamble);
       [piece] = await Promise.all([ask({ type: CALL.piece, sending }), added]).finally(() => added);

@@ -69,14 +69,7 @@ export type DeepWritable<T> = T extends Unstructured
 
 /** Primitives are listed because branded ones also extend `object`. */
 type Unstructured =
-  | string
-  | number
-  | bigint
-  | boolean
-  | Date
-  | RegExp
-  | ArrayBuffer
-  | ArrayBufferView;
+  string | number | bigint | boolean | Date | RegExp | ArrayBuffer | ArrayBufferView;
 
 /** A model's functions, as the functions of `defineValue` that they become. */
 export type ModelFunctions<Functions, IsQuery = false> = {

@@ -17,9 +17,7 @@ export interface KeyspaceOptions<Hook = LeaderHook> extends RaftOptions {
 
 /** The argument after the module: all options, or the hook of RaftKV's positional form. */
 export type HookOrOptions<Hook, Indexes = IndexDeclarations> =
-  | Declaring<KeyspaceOptions<Hook>, Indexes>
-  | Hook
-  | null;
+  Declaring<KeyspaceOptions<Hook>, Indexes> | Hook | null;
 
 /** Options from whose `indexes` the compiler infers the declarations. */
 export type Declaring<Options, Indexes> = Options & {

@@ -27,8 +27,7 @@ import { Keyspace } from "./keyspace.ts";
 
 /** A keyspace in a transaction: its handle, or its name for untyped calls. */
 export type TransactionKeyspace =
-  | string
-  | Pick<Keyspace<Key, unknown, unknown, unknown, unknown>, "name" | "shards">;
+  string | Pick<Keyspace<Key, unknown, unknown, unknown, unknown>, "name" | "shards">;
 
 /** The key, argument and result types of a keyspace's calls. */
 export type CallTypes<Space> =

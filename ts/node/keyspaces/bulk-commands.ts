@@ -95,7 +95,7 @@ export class BulkCommands {
     // Each step's timeout is extended by the previous step's duration. Otherwise a growing queue
     // would leave the work half done.
     let { timeout } = call;
-    for (let from = start; from < end; ) {
+    for (let from = start; from < end;) {
       const command = shardCommand.allWithin(work.argument, { start: from, end }, work.bounds);
       const begun = performance.now();
       try {

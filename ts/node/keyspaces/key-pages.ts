@@ -73,7 +73,7 @@ export class KeyPages {
     range: HashRange,
     call: CallSettings = OWN_CALL,
   ): AsyncGenerator<KeysReply | undefined> {
-    for (let [from, limit] = [range.start, KEYS_PAGE]; from < range.end; ) {
+    for (let [from, limit] = [range.start, KEYS_PAGE]; from < range.end;) {
       const begun = performance.now();
       const page = await this.from(keyspace, from, limit, call);
       const slowness = (performance.now() - begun) / KEYS_PAGE_MS;

@@ -261,7 +261,7 @@ export class Listing {
     range: HashRange,
   ): Promise<number> {
     let count = 0;
-    for (let from = range.start; from < range.end; ) {
+    for (let from = range.start; from < range.end;) {
       const read = { type: "indexed", from, ...(index && { index: index.number }) } as const;
       const reply = decodeValue(await this.ask(keyspace, from, read, OWN_CALL)) as IndexedReply;
       await this.checkExists(keyspace, index, reply, OWN_CALL);

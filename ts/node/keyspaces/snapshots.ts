@@ -170,7 +170,7 @@ export class Snapshots {
     const failures = new Map<number, number>();
     const rank = (node: number) =>
       (failures.get(node) ?? 0) + (core.controller.isReachable(node) ? 0 : core.fleet.nodes.size);
-    for (const deadline = new Deadline(OPEN_WAIT_MS); ; ) {
+    for (const deadline = new Deadline(OPEN_WAIT_MS); ;) {
       core.checkOpen();
       const [node = core.memberId] = [...core.fleet.nodes.keys()].sort(
         (a, b) => rank(a) - rank(b) || a - b,

@@ -58,7 +58,7 @@ async function waitUntilLogged(
   const { version } = indexesOf(keyspace);
   const [since, deadline] = [performance.now(), new Deadline(GROUP_WAIT_MS_MAX)];
   const waits = rangesOf(keyspace).map(async ({ start, end }) => {
-    for (let from = start; from < end; ) {
+    for (let from = start; from < end;) {
       const read = { type: "indexed", from, index: index.number } as const;
       const reply = decodeValue(await listing.ask(keyspace, from, read, OWN_CALL)) as IndexedReply;
       if ((reply.version ?? 0) >= version) from = Math.max(from, reply.end);
@@ -85,7 +85,7 @@ async function findDuplicates(
   };
   const duplicates: unknown[][] = [];
   let previous = { terms: "", count: 0 };
-  for (let lower: string | null = ""; lower !== null; ) {
+  for (let lower: string | null = ""; lower !== null;) {
     await scheduler.yieldIfDue();
     const page = await read({ lower, upper: INVALID_ENTRIES.lower }, LIST_ENTRIES_MAX);
     for (const [at, { key }] of page.entries.entries()) {

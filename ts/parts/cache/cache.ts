@@ -202,7 +202,7 @@ export class Cache {
     let permit: FetchPermit | undefined;
     let computed: Computed | undefined;
     try {
-      for (let refusals = 0; ; ) {
+      for (let refusals = 0; ;) {
         const { entry, stale } = await this.lookUp(key);
         if (entry !== undefined) return entry.value as Value;
         if (computed !== undefined) return copyValue(computed.value) as Value;

@@ -124,7 +124,7 @@ export class CacheEvictor {
   /** Returns the headroom once there is some, or once eviction stops making progress. */
   private async check(): Promise<number> {
     // A sample can be unrepresentative, so repeat while eviction shrinks the cache.
-    for (let before = Number.POSITIVE_INFINITY; ; ) {
+    for (let before = Number.POSITIVE_INFINITY; ;) {
       const isQuiet = this.evicting === undefined;
       const usage = await this.measure();
       const share = this.fillRatio(usage);

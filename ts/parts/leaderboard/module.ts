@@ -10,8 +10,7 @@ export type Change =
 
 /** Selects the top members, or a member with `count` neighbours on each side. */
 export type BoardQuery =
-  | { readonly top: number }
-  | { readonly around: string; readonly count: number };
+  { readonly top: number } | { readonly around: string; readonly count: number };
 
 export const leaderboardsModule: ValuePerKey<Ranking, string, Change, number, BoardQuery, Place[]> =
   {

@@ -83,7 +83,7 @@ export class Cancellations {
   private async follow(signal: AbortSignal): Promise<void> {
     const { keyspace } = this.connection;
     const versionOf = (summary: unknown) => (summary as Summary | undefined)?.version;
-    for (let version: number | undefined; !signal.aborted; ) {
+    for (let version: number | undefined; !signal.aborted;) {
       try {
         const hasChanged = (summary: unknown) => versionOf(summary) !== version;
         const wait = { signal, isAwaited: hasChanged };

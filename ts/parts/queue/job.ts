@@ -48,8 +48,7 @@ export type DefaultJobOptions = Omit<JobOptions, "id">;
 
 /** A job in an `add` command. A string record without id, delay or priority is sent bare. */
 export type NewJob =
-  | JobRecord
-  | readonly [record: JobRecord, id: string | null, delay: number, priority: number];
+  JobRecord | readonly [record: JobRecord, id: string | null, delay: number, priority: number];
 
 const ATTEMPTS_DEFAULT = 3;
 const ATTEMPTS_MAX = 1_000;

@@ -103,7 +103,7 @@ export class ResultWaiters {
   private async wakeEnded(start: number | null, signal: AbortSignal): Promise<void> {
     const { keyspace } = this.store;
     const endedIn = (view: unknown): EndedJobs | undefined => (view as HeadView | undefined)?.ended;
-    for (let after = start; !signal.aborted; ) {
+    for (let after = start; !signal.aborted;) {
       const query = { view: "ended", after, dead: 0 } as const;
       const hasNews = (view: unknown) => endedIn(view)?.ids?.length !== 0;
       const ended = endedIn(await keyspace.waitFor(HEAD_KEY, query, hasNews, { signal }));

@@ -106,14 +106,7 @@ export const PARKED: unique symbol = Symbol("parked");
 
 /** The result of a command or query. Objects must be wrapped in an `EncodedResult`. */
 export type Result =
-  | undefined
-  | null
-  | boolean
-  | number
-  | string
-  | bigint
-  | Refusal
-  | EncodedResult;
+  undefined | null | boolean | number | string | bigint | Refusal | EncodedResult;
 
 /**
  * A result retained for retries until its sender acknowledges it. A non-final refusal marks a

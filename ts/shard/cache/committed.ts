@@ -104,7 +104,7 @@ export function applyPatch(chunked: ChunkedValue, changes: Uint8Array): Committe
 /** Splits a list of length-prefixed records or chunks. A length of 0 means `null`. */
 export function itemsIn(found: Buffer): (Uint8Array | null)[] {
   const items: (Uint8Array | null)[] = [];
-  for (let at = 0; at < found.length; ) {
+  for (let at = 0; at < found.length;) {
     const length = found.readUInt32LE(at);
     at += 4 + length;
     items.push(length === 0 ? null : found.subarray(at - length, at));

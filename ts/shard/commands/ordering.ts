@@ -110,7 +110,7 @@ export class RequestHeap<T> {
 
   private dropTop(): void {
     const last = this.heap.pop() as number;
-    for (let place = 0; place < this.heap.length; ) {
+    for (let place = 0; place < this.heap.length;) {
       const left = 2 * place + 1;
       const lower = this.at(left + 1) < this.at(left) ? left + 1 : left;
       this.heap[place] = Math.min(last, this.at(lower));

@@ -9,13 +9,7 @@ export interface HashRange {
 
 /** The role of a shard in a range transfer. These strings are stored and transmitted. */
 export type StatusName =
-  | "uninitialised"
-  | "serving"
-  | "copying"
-  | "handedOver"
-  | "drained"
-  | "awaiting"
-  | "extending";
+  "uninitialised" | "serving" | "copying" | "handedOver" | "drained" | "awaiting" | "extending";
 
 /** A status as plain data, for snapshots, checksums and the `status` read. */
 export interface StatusImage {

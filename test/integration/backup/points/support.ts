@@ -43,7 +43,7 @@ export function contentOf(location: string, options: OpenOptions = {}): Promise<
       content[keyspace.name] = found;
       let previous = 0;
       for await (const { entries } of backup.chunks(keyspace)) {
-        for (const reader = new Reader(entries); reader.at < entries.length; ) {
+        for (const reader = new Reader(entries); reader.at < entries.length;) {
           const { hash, key, value, size, ends, alarms } = readEntry(reader);
           const name = JSON.stringify(key);
           if (hash < previous || found.has(name)) throw new Error(`${name} is out of order`);

@@ -40,7 +40,7 @@ it.each(["at once or in a later turn", "after waiting for their keys"])(
   async (when) => {
     const slow: ValuePerKey<null, number, number, null, null, null> = {
       command(_value, _size, _key, milliseconds) {
-        for (const end = performance.now() + milliseconds; performance.now() < end; );
+        for (const end = performance.now() + milliseconds; performance.now() < end;);
         return [null, 1, null, 1];
       },
       query: () => [null, 1],

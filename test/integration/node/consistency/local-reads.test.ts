@@ -150,7 +150,7 @@ describe("in a healthy cluster", () => {
   it("an application's module runs only on the leader by default", async () => {
     const { leader, read, write, counts } = await open(cluster, "default", {});
     await write("key", { value: 1 });
-    for (const end = performance.now() + 1_500; performance.now() < end; )
+    for (const end = performance.now() + 1_500; performance.now() < end;)
       expect(await read("key", "where")).toBe(leader.index);
     expect(await counts()).toEqual({});
   });

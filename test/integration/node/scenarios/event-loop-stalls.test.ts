@@ -32,7 +32,7 @@ async function withHourLongStall<T>(call: Promise<T>, waits: () => boolean): Pro
   const now = performance.now.bind(performance);
   const ended = call.then(() => true);
   const turn = () => Promise.race([ended, new Promise(setImmediate)]);
-  for (let isOver = false; !isOver && !waits(); ) isOver = (await turn()) === true;
+  for (let isOver = false; !isOver && !waits();) isOver = (await turn()) === true;
   expect(await turn(), "the call finished before the stall").not.toBe(true);
   performance.now = () => now() + 3_600_000;
   return call;

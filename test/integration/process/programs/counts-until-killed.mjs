@@ -88,7 +88,7 @@ async function purge() {
   // A snapshot is due once the log has grown by twice the size of the last one.
   const largeKeys = Math.ceil(enough * 0.6);
   let snapshots = finishedSnapshots();
-  for (let written = 0; ; ) {
+  for (let written = 0; ;) {
     const few = Array.from({ length: 4 }, () => `key-${written++ % largeKeys}`);
     await Promise.all(few.map((key) => large.command(key, { ballast })));
     const now = finishedSnapshots();

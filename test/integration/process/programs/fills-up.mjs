@@ -84,7 +84,7 @@ if (filler !== undefined && way === "this") {
   rmSync(filler);
   /** @type {string[]} */
   const codes = [];
-  for (let isServed = false; !isServed; ) {
+  for (let isServed = false; !isServed;) {
     const call = keyspace.command("written again", { ballast: "" });
     const code = await call.then(
       () => "served",

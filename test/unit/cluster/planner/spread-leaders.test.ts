@@ -12,7 +12,7 @@ function fleetWith(nodes: number, shards: number): Fleet {
 
 /** Spreads until convergence, and returns the number of moves. */
 function spread(fleet: Fleet): number {
-  for (let count = 0; count < 1_000; ) {
+  for (let count = 0; count < 1_000;) {
     fleet.settle();
     const moves = spreadingRound(fleet.state);
     if (moves.length === 0) return count;

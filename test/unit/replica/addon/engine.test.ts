@@ -204,7 +204,7 @@ test.each([
       });
     };
     engine = await openEngine(OPTIONS, (buffer, more) => {
-      for (let next: Buffer | null = buffer; next !== null; ) {
+      for (let next: Buffer | null = buffer; next !== null;) {
         take(next);
         next = (more && engine?.drain(512)) || null;
       }

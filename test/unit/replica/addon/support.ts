@@ -39,7 +39,7 @@ export function parseEvents(buffer: Buffer): Event[] {
   }
   const words = new Int32Array(buffer.buffer);
   const events: Event[] = [];
-  for (let at = 0; at < words.length; ) {
+  for (let at = 0; at < words.length;) {
     const length = words[at + EVENT.length]!;
     if (length < 12 || length % 4 !== 0) throw new Error(`an event of ${length} bytes`);
     events.push({

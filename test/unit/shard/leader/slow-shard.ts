@@ -16,7 +16,7 @@ export async function start(count = 3) {
     if (seen.inTurn++ === 0) setImmediate(() => Object.assign(seen, { inTurn: 0 }));
     seen.mostInTurn = Math.max(seen.mostInTurn, seen.inTurn);
     seen.slowRuns++;
-    for (const end = performance.now() + 1; performance.now() < end; );
+    for (const end = performance.now() + 1; performance.now() < end;);
   };
   // A number is the time of an alarm, or how many milliseconds a query takes.
   const counters: ValuePerKey<

@@ -49,7 +49,7 @@ async function* visibleEntries(
   let next = 0;
   for await (const { entries } of chunks) {
     const batch: LayerEntry[] = [];
-    for (const reader = new Reader(entries); reader.at < entries.length; ) {
+    for (const reader = new Reader(entries); reader.at < entries.length;) {
       const from = reader.at;
       const entry = readEntry(reader);
       const { hash, identity } = entry;

@@ -67,7 +67,7 @@ export class DirectoryStorage implements BackupStorage {
     if (handle === undefined) throw missingObject(this.locate(name));
     try {
       const { size } = await this.calls.run(failure, () => handle.stat(), signal);
-      for (let at = 0; at < size; ) {
+      for (let at = 0; at < size;) {
         const buffer = Buffer.alloc(Math.min(BACKUP_BATCH_BYTES, size - at));
         const { bytesRead } = await this.calls.run(failure, () => handle.read(buffer), signal);
         if (bytesRead === 0) return;

@@ -37,7 +37,7 @@ export class DurableFile {
 
   async append(bytes: Uint8Array): Promise<void> {
     await this.calls.run(this.failure, async () => {
-      for (let at = 0; at < bytes.length; ) {
+      for (let at = 0; at < bytes.length;) {
         const left = bytes.length - at;
         const { bytesWritten } = await this.handle.write(bytes, at, left, this.length + at);
         at += bytesWritten;

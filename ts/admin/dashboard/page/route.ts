@@ -25,8 +25,7 @@ export interface KeyspaceRoute extends Place {
 
 /** A page of the dashboard. */
 export type PageRoute =
-  | { readonly page: "overview" | "groups" | "clients" | "schedules" }
-  | KeyspaceRoute;
+  { readonly page: "overview" | "groups" | "clients" | "schedules" } | KeyspaceRoute;
 
 /** Parses a fragment such as `#/keyspaces/users/keys?prefix=a`. Unknown ones give the overview. */
 export function parseRoute(fragment: string): PageRoute {

@@ -81,7 +81,7 @@ export class Archive {
   }
 
   private async stepUntilIdle(): Promise<void> {
-    for (let losses = 0; losses < LOSSES_MAX; ) {
+    for (let losses = 0; losses < LOSSES_MAX;) {
       const { requests } = this;
       const step = await this.step();
       const view = step === "moved" ? await this.connection.view({ view: "archive" }) : undefined;

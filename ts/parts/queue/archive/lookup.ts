@@ -174,7 +174,7 @@ export class JobLookup {
     const view = await this.connection.view({ view: "oldest" });
     if (!view) return null;
     const keys: SegmentKey[] = [];
-    for (let rank = 0; view.hasArchivedWaiting && keys.length < PRIORITIES_MAX; ) {
+    for (let rank = 0; view.hasArchivedWaiting && keys.length < PRIORITIES_MAX;) {
       const end = ["waiting", Number.MAX_SAFE_INTEGER];
       const key = await this.firstKey({ start: ["waiting", rank], end });
       if (key === undefined) break;

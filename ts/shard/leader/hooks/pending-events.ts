@@ -55,7 +55,7 @@ export function deliverPending(
   upTo: number,
 ): void {
   const after = mark.deliveredUpTo;
-  for (let from = 0; ; ) {
+  for (let from = 0; ;) {
     const page = new HookEventPage(engine.pendingHookEvents(group, after, from, READ_BYTES, true));
     if (page.length === 0) return;
     for (const it of page.calls()) {

@@ -87,7 +87,7 @@ function decodePage(page: Buffer, selection: KeySelection): SelectedPage {
   };
   const view = new DataView(page.buffer, page.byteOffset, page.length);
   const keys: SelectedKey[] = [];
-  for (let at = keysAt; at < page.length; ) {
+  for (let at = keysAt; at < page.length;) {
     const end = at + KEY.bytes + view.getUint32(at + KEY.length, true);
     keys.push({
       hash: view.getUint32(at + KEY.hash, true),

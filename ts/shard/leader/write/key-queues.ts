@@ -559,7 +559,7 @@ export class KeyQueues {
     this.timedMutations = this.executed = 0;
     if (batched.length > 0) this.batched = [];
     this.sections = [];
-    for (let from = 0; from < parts.length; ) from = this.write(parts, from);
+    for (let from = 0; from < parts.length;) from = this.write(parts, from);
     this.sessions.clear();
   }
 

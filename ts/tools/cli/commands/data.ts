@@ -182,7 +182,7 @@ export const keys: CliCommand = {
     "key with --json, are printed as JSON.",
   async run({ server, screen, json, positionals: [keyspace], options }) {
     let left = readCount("limit", options.limit) ?? Number.POSITIVE_INFINITY;
-    for (let from: number | null = 0; from !== null && left > 0 && !stdoutClosed.aborted; ) {
+    for (let from: number | null = 0; from !== null && left > 0 && !stdoutClosed.aborted;) {
       const page: KeysView = await server.call<KeysView>("keys", {
         keyspace,
         from,
