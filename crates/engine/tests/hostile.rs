@@ -13,7 +13,7 @@ use raft_kv_engine::network::{
     AppendRequest, IncomingPieces, LogId, Request, Response, TransferRequest, Vote, VoteRequest,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 
 const OTHER_GROUP: u32 = 6;
 const ROUNDS: usize = 1_500;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::clock::{MILLISECOND, SECOND};
 use crate::network::NodeIndex;

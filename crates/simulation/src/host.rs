@@ -103,7 +103,7 @@ fn handle_event(process: &Arc<Process>, event: &[u8]) {
             if is_native(group) {
                 return leader::take_results(process, results);
             }
-            for request in results.chunks_exact(8) {
+            for request in results.as_chunks::<8>().0 {
                 clients::applied(process, number(request, 0));
             }
         }

@@ -2,7 +2,7 @@
 //! random faults rarely line up within one.
 
 use raft_kv_engine::ReadLeaseGuard;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use crate::calls::Answer;

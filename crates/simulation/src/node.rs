@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft_kv_engine::{Engine, EngineError, EngineOptions, Location, World};
 use raft_kv_journal::{SimulatedDisk, WriterStep};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};

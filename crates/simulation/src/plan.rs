@@ -4,7 +4,7 @@
 use raft_kv_engine::{InjectedBugs, PutGuard, ReadLeaseGuard as Lease};
 use raft_kv_state::Guard;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::clock::{MILLISECOND, SECOND, Time};
 use crate::network::NetworkProfile;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use raft_kv_engine::network::Member;
 use raft_kv_engine::{Engine, InjectedBugs};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::calls::Calls;
 use crate::clock::{NodeClock, Time};

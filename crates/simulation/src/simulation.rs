@@ -10,7 +10,7 @@ use raft_kv_engine::EngineError;
 use raft_kv_journal::SimulatedDisk;
 use raft_kv_state::without;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::clock::{MILLISECOND, SECOND, Time};
 use crate::facts::{Fact, Log, LogEntry, ReadPath};

@@ -17,7 +17,7 @@ use raft_kv_transport::{
     Response, TransferRequest, Vote, VoteRequest, VoteResponse,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::{Semaphore, mpsc};
 
 /// Order is defined by the first poll of the handler's futures. They then block on a small channel

@@ -9,7 +9,7 @@ use crate::support::{
 use bytes::Bytes;
 use raft_kv_transport::{CallError, PeerState, RefusalReason, TransportOptions};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn other(node: u64, change: impl FnOnce(&mut TransportOptions)) -> TestNode {
     let mut options = options(node);

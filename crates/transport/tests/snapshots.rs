@@ -15,7 +15,7 @@ use raft_kv_transport::{
     CallError, Peer, SNAPSHOT_CHUNK_BYTES_MAX, SNAPSHOTS_PER_PEER_MAX, SnapshotError,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tokio::sync::Semaphore;
 
 /// Signals that a handler's future has ended.

@@ -10,7 +10,7 @@ use openraft::async_runtime::watch::{RecvError, SendError};
 use openraft::async_runtime::{AsyncRuntime, Watch, WatchReceiver, WatchSender};
 use openraft::impls::TokioRuntime;
 use parking_lot::{RwLock, RwLockReadGuard};
-use rand_core::TryRng;
+use rand::TryRng;
 use tokio::sync::Notify;
 use tracing::instrument::WithSubscriber;
 

@@ -90,7 +90,7 @@ impl Memory {
             (all < self.key_budget() / 4 * 3).then_some(all)
         };
         let relaxed = Ordering::Relaxed;
-        let taken = self.used.fetch_update(relaxed, relaxed, with_it);
+        let taken = self.used.try_update(relaxed, relaxed, with_it);
         taken.is_ok().then(|| Reservation(self.clone(), bytes))
     }
 

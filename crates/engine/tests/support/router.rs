@@ -13,7 +13,7 @@ use raft_kv_engine::network::{
     Answer, IncomingPieces, Member, PeerError, Peers, Pieces, Request, Response,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustc_hash::{FxHashMap, FxHashSet};
 use tokio::sync::{Notify, mpsc, oneshot};
 

@@ -77,7 +77,7 @@ pub fn flush(process: &Arc<Process>) {
 
 /// Delivers a remote leader's results to the local clients.
 pub fn take_results(process: &Arc<Process>, results: &[u8]) {
-    for result in results.chunks_exact(16) {
+    for result in results.as_chunks::<16>().0 {
         let position = Some(number(result, 8)).filter(|position| *position != RETRY);
         callers::answered(process, number(result, 0), position);
     }

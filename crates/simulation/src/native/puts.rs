@@ -43,7 +43,7 @@ pub fn take_answers(process: &Arc<Process>, mut answers: &[u8]) {
 pub fn invalidate(process: &Process, group: u32, event: &[u8]) {
     let keys = &event[32..32 + read_u32(event, 28) as usize];
     if let Some(leader) = process.groups.leaders.lock().get_mut(&group) {
-        for item in keys.chunks_exact(20) {
+        for item in keys.as_chunks::<20>().0 {
             leader.registers.remove(&read_u32(item, 16));
         }
     }

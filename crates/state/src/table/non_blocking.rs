@@ -18,7 +18,8 @@ impl NonBlockingScan {
     pub fn read<T>(read: impl FnOnce() -> T) -> Option<T> {
         let _scope = Self(());
         IS_ABORTED.set(Some(false));
-        Some(read()).filter(|_| !Self::is_aborted())
+        let result = read();
+        (!Self::is_aborted()).then_some(result)
     }
 
     /// Whether a scan in the current scope has been aborted.

@@ -47,6 +47,10 @@ fn verifier(pem: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn Error>> {
     for certificate in CertificateDer::pem_slice_iter(pem) {
         roots.add(certificate?)?;
     }
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange; this only checks signatures"
+    )]
     let provider = Arc::new(ring::default_provider());
     Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build()?)
 }

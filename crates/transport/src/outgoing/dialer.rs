@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, sleep_until};
 use tonic::{Status, Streaming};

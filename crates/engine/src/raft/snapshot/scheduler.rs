@@ -77,7 +77,7 @@ impl SnapshotScheduler {
         let claim = |last: u64| (now >= last + REVIEW_INTERVAL_BYTES).then_some(now);
         self.log_bytes.load(Ordering::Relaxed) > REPLAY_BYTES_MAX
             && (self.reviewed_at)
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, claim)
                 .is_ok()
     }
 

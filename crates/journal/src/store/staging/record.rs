@@ -106,8 +106,8 @@ impl Header {
 
     /// The newer valid header at the beginning of `file`.
     pub(super) fn find(file: &[u8]) -> Option<Header> {
-        let blocks = file.get(..HEADER_BYTES)?.chunks_exact(BLOCK_BYTES);
-        let headers = blocks.filter_map(|block| {
+        let (blocks, _) = file.get(..HEADER_BYTES)?.as_chunks::<BLOCK_BYTES>();
+        let headers = blocks.iter().filter_map(|block| {
             let valid = read_u32(block, 0) == STAGING_FORMAT_VERSION
                 && read_u32(block, 4) == crc32fast::hash(&block[8..HEADER_USED]);
             valid.then(|| Header {
