@@ -51,10 +51,8 @@ const STRICT = '"use strict";';
 const REQUIRE_BUILTIN = `const requireBuiltin = (name, load) => {
   try {
     return load();
-  } catch (error) {
-    const found = process.getBuiltinModule?.(name);
-    if (found === undefined) throw error;
-    return found;
+  } catch {
+    return process.getBuiltinModule(name);
   }
 };`;
 /** `import.meta.url` does not exist in CommonJS. */
@@ -64,7 +62,7 @@ const MODULE_URL = `const moduleUrl = require("node:url")
 const COMMON = {
   bundle: true,
   platform: "node",
-  target: "node20",
+  target: "node26",
   packages: "external",
   // These are bundled so that the package has no runtime dependencies.
   alias: {

@@ -66,7 +66,7 @@ export async function bundleTests() {
     splitting: true,
     format: "esm",
     platform: "node",
-    target: "node20",
+    target: "node26",
     packages: "external",
     sourcemap: true,
     sourcesContent: false,

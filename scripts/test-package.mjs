@@ -4,16 +4,14 @@
  */
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { delimiter, join } from "node:path";
+import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { pack } from "./pack.mjs";
 import { attempt, ROOT, run, script } from "./steps.mjs";
 import { pathWithoutRust } from "./toolchain.mjs";
 
 const PROGRAMS = join(ROOT, "test/repo/package");
-/** Newer Node.js typings that applications may use. */
-const NEWER_TYPES = ["@types/node@25", "@types/node@26"];
-/** TypeScript 5's default resolution for `module: "commonjs"`, as in NestJS 10 projects. */
+/** TypeScript 5's default resolution for `module: "commonjs"`, as in NestJS 10 projects. Gone in 7. */
 const NODE10 = "--module commonjs --moduleResolution node10 --ignoreDeprecations 6.0".split(" ");
 
 /**
@@ -50,26 +48,13 @@ export async function testPackage() {
     cpSync(PROGRAMS, project, { recursive: true });
     const install = ["install", "--prefer-offline", "--no-audit", "--no-fund", ...tarballs];
     await run("npm", install, { cwd: project, env, quiet: true });
-    for (const node of [process.execPath, ...extraNodes()]) {
-      const version = await run(node, ["--version"], { quiet: true });
-      for (const program of readdirSync(PROGRAMS).filter((name) => /\.[cm]js$/.test(name))) {
-        await check(`${program} runs on Node.js ${version.trim()}`, node, [program]);
-      }
+    for (const program of readdirSync(PROGRAMS).filter((name) => /\.[cm]js$/.test(name))) {
+      await check(`${program} runs`, process.execPath, [program]);
     }
     const typeRoots = ["--typeRoots", join(ROOT, "node_modules/@types")];
     await check("programs type-check", bin("tsc"), ["-p", ".", ...typeRoots]);
     const node10 = ["-p", ".", ...typeRoots, ...NODE10];
-    await check("programs type-check where `exports` are not read", bin("tsc"), node10);
-    // The package's declarations are checked too, and newer Node.js typings can break them.
-    for (const newer of NEWER_TYPES) {
-      const types = ["install", "--prefer-offline", "--no-audit", "--no-fund", newer];
-      if ((await attempt("npm", types, { cwd: project, env, quiet: true })).code === 0) {
-        const roots = ["--typeRoots", join(project, "node_modules/@types")];
-        await check(`programs type-check with ${newer}`, bin("tsc"), ["-p", ".", ...roots]);
-      } else {
-        console.log(`skipped type-check with ${newer}: npm cannot install it`);
-      }
-    }
+    await check("programs type-check where `exports` are not read", bin("tsc6"), node10);
     const [facade] = tarballs;
     await check("publint", bin("publint"), ["run", "--strict", String(facade)]);
     await check("are the types wrong", bin("attw"), [String(facade)]);
@@ -101,11 +86,6 @@ async function commitSources(project) {
     await run("git", args, { cwd: folder, quiet: true });
   }
   return `git+${pathToFileURL(folder).href}`;
-}
-
-/** Additional Node.js binaries to test, from `RAFT_KV_TEST_NODES` (delimited like PATH). */
-function extraNodes() {
-  return (process.env.RAFT_KV_TEST_NODES ?? "").split(delimiter).filter((path) => path !== "");
 }
 
 if (process.argv[1] === import.meta.filename) {

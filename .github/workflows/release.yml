@@ -18,7 +18,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - if: github.ref_type == 'tag'
         run: node scripts/release/tag.mjs "$GITHUB_REF_NAME"
 
@@ -29,7 +29,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
-        with: { node-version: 20 }
+        with: { node-version: 26 }
       - run: bash .ci/run
 
   build:
@@ -50,10 +50,10 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
-        with: { node-version: 22 }
+        with: { node-version: 26 }
       # Pinned together with Zig, which must understand the linker flags that rustc passes.
       - uses: dtolnay/rust-toolchain@master
-        with: { toolchain: "1.94", targets: "${{ matrix.target }}", components: llvm-tools }
+        with: { toolchain: "1.100", targets: "${{ matrix.target }}", components: llvm-tools }
       - if: runner.os == 'Linux'
         run: |
           python3 -m venv "$RUNNER_TEMP/zig"
@@ -83,7 +83,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - run: npm ci
       - uses: actions/download-artifact@v6
         with: { pattern: native-*, path: native, merge-multiple: true }
@@ -100,11 +100,10 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          # Debian 10 (buster) has glibc 2.28, the oldest supported version.
-          - { platform: linux-x64-gnu, runner: ubuntu-latest, image: "node:20-buster" }
-          - { platform: linux-arm64-gnu, runner: ubuntu-24.04-arm, image: "node:20-buster" }
-          - { platform: linux-x64-musl, runner: ubuntu-latest, image: "node:24-alpine" }
-          - { platform: linux-arm64-musl, runner: ubuntu-24.04-arm, image: "node:22-alpine" }
+          - { platform: linux-x64-gnu, runner: ubuntu-latest, image: "node:26" }
+          - { platform: linux-arm64-gnu, runner: ubuntu-24.04-arm, image: "node:26" }
+          - { platform: linux-x64-musl, runner: ubuntu-latest, image: "node:26-alpine" }
+          - { platform: linux-arm64-musl, runner: ubuntu-24.04-arm, image: "node:26-alpine" }
           - { platform: darwin-x64, runner: macos-15-intel }
           - { platform: darwin-arm64, runner: macos-latest }
           - { platform: win32-x64-msvc, runner: windows-latest }
@@ -120,7 +119,7 @@ jobs:
           node scripts/release/smoke.mjs packed ${{ matrix.platform }}
       - if: runner.os != 'Linux'
         uses: actions/setup-node@v5
-        with: { node-version: 22 }
+        with: { node-version: 26 }
       - if: runner.os != 'Linux'
         run: node scripts/release/smoke.mjs packed ${{ matrix.platform }}
 
@@ -136,7 +135,7 @@ jobs:
       - uses: actions/checkout@v5
       # Trusted publishing needs npm 11.5.1 or later.
       - uses: actions/setup-node@v5
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - uses: actions/download-artifact@v6
         with: { name: packed, path: packed }
       - run: |

@@ -1,4 +1,4 @@
-FROM node:24-slim
+FROM node:26-slim
 WORKDIR /service
 COPY . .
 RUN npm install --omit=dev

@@ -1,7 +1,7 @@
 /** Detects binaries that load on a build machine but not on every supported system. */
 import { ScriptError } from "../steps.mjs";
 
-/** The oldest supported glibc, which the official Node.js 20 binaries also require. */
+/** The oldest supported glibc, which the official Node.js binaries also require. */
 export const GLIBC_BASELINE = "2.28";
 
 /**

@@ -6,8 +6,8 @@ import { createRequire } from "node:module";
 import { join } from "node:path";
 import { run, ScriptError } from "../steps.mjs";
 
-/** Installed on demand, since it has 300 dependencies. The latest release needs Node.js 22. */
-const VERDACCIO = "verdaccio@6.2.9";
+/** Installed on demand, since it has 300 dependencies. */
+const VERDACCIO = "verdaccio@6.10.4";
 
 /**
  * @typedef {object} Registry

@@ -126,7 +126,7 @@ async function checkReadme(rehearsal) {
   const readme = readFileSync(join(cwd, "node_modules/raft-kv/README.md"), "utf8");
   for (const [, example = ""] of readme.matchAll(/```ts\r?\n(.*?)```/gs)) {
     const expected = example.match(/(?<=^console\.log\(.*\); \/\/ ).*/gm);
-    const { code } = transformSync(example, { loader: "ts", target: "node20" });
+    const { code } = transformSync(example, { loader: "ts", target: "node26" });
     // The example leaves its node running.
     const exit = 'process.stdout.write("", () => process.exit());';
     writeFileSync(join(cwd, "first.mjs"), code + exit);

@@ -224,6 +224,10 @@ const SOURCES = [
   ...filesUnder("crates", /\.rs$/).filter((file) => !file.includes("/target/")),
 ];
 
+test("every property is awaited, so that it can fail its test", () => {
+  expect(SOURCES.filter((file) => /^\s*fc\.assert\(/m.test(read(file)))).toEqual([]);
+});
+
 /** Contributor documentation. */
 const PAGES = [
   "ARCHITECTURE.md",

@@ -42,19 +42,12 @@ export class CallTraces {
   private readonly channel;
 
   constructor(name: string) {
-    this.channel = tracingChannel<unknown, CallTrace>(name);
+    this.channel = tracingChannel<CallTrace>(name);
   }
 
   /** Checked on every call. */
   get hasSubscribers(): boolean {
-    const { start, end, asyncStart, asyncEnd, error } = this.channel;
-    return (
-      start.hasSubscribers ||
-      asyncEnd.hasSubscribers ||
-      error.hasSubscribers ||
-      end.hasSubscribers ||
-      asyncStart.hasSubscribers
-    );
+    return this.channel.hasSubscribers;
   }
 
   /** Runs and traces a call. The settings carry the trace so that attempts are counted. */

@@ -1,5 +1,5 @@
 /** All replicas of a legacy sender give the same certificate. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
 import { shardCommand } from "../../../ts/shard/protocol/requests.ts";
@@ -19,14 +19,14 @@ function filled(): Group {
   return group;
 }
 
-test("a range's certificate is the same on a replica that was restored from snapshots", () => {
+test("a range's certificate is the same on a replica that was restored from snapshots", async () => {
   const change = fc.record({
     key: fc.nat(KEYS + 50).map((number) => `key-${number}`),
     argument: fc.oneof(fc.nat(9), fc.constant("unset" as const)),
   });
   const step = fc.oneof(change, fc.constant("snapshot" as const));
   const range = { start: END / 4, end: END };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { size: "max", maxLength: 60 }), (steps) => {
       let restored = filled();
       const untouched = filled();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { compareEntries, type Entry, HashTrie } from "../../../ts/shard/legacy/hash-trie.ts";
 import { END } from "./harness.ts";
@@ -19,14 +19,14 @@ const someHash = fc.oneof(
 );
 
 describe("the hash trie", () => {
-  it("matches a sorted Map through inserts and removals", () => {
+  it("matches a sorted Map through inserts and removals", async () => {
     const step = fc.record({
       hash: someHash,
       fingerprint: fc.integer({ min: -2, max: 2 }),
       name: fc.constantFrom("a", "b", "c"),
       remove: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(step, { maxLength: 400, size: "max" }),
         someHash,
@@ -63,12 +63,12 @@ describe("the hash trie", () => {
     );
   });
 
-  it("does not depend on the order of inserts", () => {
+  it("does not depend on the order of inserts", async () => {
     const entries = fc.uniqueArray(fc.tuple(someHash, fc.constantFrom("x", "y")), {
       selector: ([hash, name]) => `${hash}${name}`,
       maxLength: 100,
     });
-    fc.assert(
+    await fc.assert(
       fc.property(entries, (tuples) => {
         const forward = new HashTrie();
         const backward = new HashTrie();

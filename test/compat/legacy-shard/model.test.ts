@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { ChecksumPass, SnapshotWriter } from "../../../ts/replica/machine/machine.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
@@ -54,7 +54,7 @@ function normalized(values: Map<string, unknown>): unknown[] {
 }
 
 describe("one shard", () => {
-  it("matches a plain Map, with point-in-time snapshots and checksums", () => {
+  it("matches a plain Map, with point-in-time snapshots and checksums", async () => {
     const step = fc.oneof(
       { weight: 8, arbitrary: fc.record({ key: someKey, argument: someArgument }) },
       { weight: 1, arbitrary: fc.constant("all" as const) },
@@ -62,7 +62,7 @@ describe("one shard", () => {
       { weight: 1, arbitrary: fc.constant("checksum" as const) },
       { weight: 4, arbitrary: fc.constant("slice" as const) },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 150, size: "max" }), (steps) => {
         const group = new Group(1, LISTS as ValuePerKey, { start: 0, end: END });
         const twin = new Group(1, LISTS as ValuePerKey, { start: 0, end: END });
@@ -164,7 +164,7 @@ class Keyspace {
     sender.tell(shardCommand.begin(transfer, range, receiver.group));
     const { since } = (sender.read(shardRead.status()) as StatusReply).status;
     between();
-    for (let cursor: number | null = start; cursor !== null; ) {
+    for (let cursor: number | null = start; cursor !== null;) {
       const chunk = sender.read(shardRead.chunk(transfer, cursor, 100)) as ChunkReply;
       between();
       receiver.tell(shardCommand.install(transfer, chunk.entries));
@@ -172,7 +172,7 @@ class Keyspace {
     }
     const reply = sender.tell(shardCommand.handOver(transfer));
     if (!("certificate" in reply)) throw new Error("no certificate");
-    for (let after = since as number, left = 1; left > 0; ) {
+    for (let after = since as number, left = 1; left > 0;) {
       const changes = sender.read(shardRead.changes(transfer, after, 100)) as ChangesReply;
       receiver.tell(shardCommand.install(transfer, changes.entries));
       ({ watermark: after, left } = changes);
@@ -208,14 +208,14 @@ class Keyspace {
 }
 
 describe("shards that split and merge", () => {
-  it("together match a plain Map, whatever happens between the steps", () => {
+  it("together match a plain Map, whatever happens between the steps", async () => {
     const command = fc.record({ key: someKey, argument: someArgument });
     const step = fc.record({
       kind: fc.constantFrom("split", "split", "merge", "restart", "none"),
       at: fc.nat(7),
       commands: fc.array(command, { maxLength: 30, size: "max" }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 8, size: "max" }), (steps) => {
         const keyspace = new Keyspace();
         const model = new Model();

@@ -14,7 +14,7 @@ import {
 } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { serializeManifest } from "../../../ts/admin/backup-file/format.ts";
 import { openBackup, verifyBackup } from "../../../ts/admin/backup-file/open.ts";
@@ -187,7 +187,7 @@ describe("verification names the damaged file:", () => {
   test("any changed byte", async () => {
     const names = [...files.keys()];
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.constantFrom(...names),
         fc.double({ min: 0, max: 1, noNaN: true, maxExcluded: true }),
         fc.integer({ min: 1, max: 255 }),

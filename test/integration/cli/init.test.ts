@@ -14,16 +14,11 @@ import { json, raftKv } from "./support.ts";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 const PARTS = ["sessions", "limits", "locks", "queue", "schedules"];
-const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
-/** Does this Node.js run TypeScript? */
-const isTyped = major > 22 || (major === 22 && minor >= 18);
-const ending = isTyped ? "ts" : "js";
 
 /** Generates a service with all parts, linked to this build of raft-kv. */
-async function makeService(): Promise<string> {
+async function makeService(...flags: string[]): Promise<string> {
   const folder = join(scratchDirectory(), "my-shop");
-  const language = isTyped ? [] : ["--javascript"];
-  const made = await raftKv(["init", folder, "--with", PARTS.join(), ...language]);
+  const made = await raftKv(["init", folder, "--with", PARTS.join(), ...flags]);
   expect([made.code, made.errors]).toEqual([0, ""]);
   mkdirSync(join(folder, "node_modules"));
   symlinkSync(ROOT, join(folder, "node_modules/raft-kv"), "junction");
@@ -85,8 +80,8 @@ test("generates the deployment guide's Kubernetes manifest, with a valid name", 
   expect(manifest).toContain(`"$(POD).${names[0]}:4400"`);
 });
 
-test("the generated test passes", async () => {
-  const folder = await makeService();
+test.each([[[]], [["--javascript"]]])("the generated test passes with flags %j", async (flags) => {
+  const folder = await makeService(...flags);
   const { code, output } = await startCommand(process.execPath, ["--test"], {}, folder).ended;
   expect([code, output]).toEqual([0, expect.stringMatching(/pass 2$/m)]);
 });
@@ -140,7 +135,7 @@ test("a three-process cluster survives one being killed", async () => {
   const [admin, ...ports] = (await freePorts(7)) as [string, ...string[]];
   const [http, peers] = [ports.slice(0, 3), ports.slice(3)];
   const environment = { ADMIN_PORT: admin, PORTS: http.join(), RAFT_KV_PORTS: peers.join() };
-  const running = startCommand(process.execPath, [`cluster.${ending}`], environment, folder);
+  const running = startCommand(process.execPath, ["cluster.ts"], environment, folder);
   const processes = await Promise.all(http.map((port) => listening(running, port)));
   // Child processes outlive a killed parent.
   onTestFailed(() => {
@@ -175,7 +170,7 @@ test("the service runs as a client, which outlives a member removed with SIGUSR2
   const launch = async (own: Record<string, string>) => {
     const [port] = (await freePorts(1)) as [string];
     const environment = { ...own, PORT: port, RAFT_KV_SEEDS: `${first},${second}` };
-    const running = startCommand(process.execPath, [`service.${ending}`], environment, folder);
+    const running = startCommand(process.execPath, ["service.ts"], environment, folder);
     return { ...running, ...(await listening(running, port)) };
   };
   const [member] = await Promise.all([
@@ -195,12 +190,7 @@ test("the service runs as a client, which outlives a member removed with SIGUSR2
 
 test("a three-process cluster that cannot start exits with an error", async () => {
   const environment = { PORTS: "none,none,none" };
-  const running = startCommand(
-    process.execPath,
-    [`cluster.${ending}`],
-    environment,
-    await makeService(),
-  );
+  const running = startCommand(process.execPath, ["cluster.ts"], environment, await makeService());
   expect((await running.ended).code).toBe(1);
 });
 
@@ -219,14 +209,6 @@ describe("init", () => {
     const manifest = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
     const { version } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8"));
     expect(manifest).toMatchObject({ name: "my-shop", dependencies: { "raft-kv": version } });
-  });
-
-  test("warns if this Node.js cannot run TypeScript", async () => {
-    const scratch = scratchDirectory();
-    const typed = await raftKv(["init", join(scratch, "typed")]);
-    const plain = await raftKv(["init", join(scratch, "plain"), "--javascript"]);
-    expect(typed.output.includes("needs Node.js 22.18")).toBe(!isTyped);
-    expect(plain.output).not.toContain("needs");
   });
 
   test("overwrites nothing and rejects invalid arguments", async () => {

@@ -27,7 +27,7 @@ function compile(): (module: typeof raftKV, check: Check) => Promise<Functions> 
     /^console\.log\((await .*)\); \/\/ (.*)$/gm,
     (_line, printed, comment) => `check(${printed}, ${JSON.stringify(comment)});`,
   );
-  const { code } = transformSync(checked, { loader: "ts", target: "node20" });
+  const { code } = transformSync(checked, { loader: "ts", target: "node26" });
   const body = code.replace(/^import (\{[^}]*\}) from "raft-kv";$/m, "const $1 = module;");
   expect(body).not.toMatch(/^import/m);
   const Async = Object.getPrototypeOf(async () => {}).constructor;

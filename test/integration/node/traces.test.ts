@@ -26,7 +26,7 @@ afterEach(() => {
 /** Records the messages of a tracing channel, each with a copy of the trace at that moment. */
 function listen(name: string): { step: string; trace: CallTrace; as: CallTrace }[] {
   const published: { step: string; trace: CallTrace; as: CallTrace }[] = [];
-  const channel = tracingChannel<unknown, CallTrace>(name);
+  const channel = tracingChannel<CallTrace>(name);
   for (const step of STEPS) {
     const take = (message: unknown) => {
       const trace = message as CallTrace;
@@ -122,7 +122,7 @@ it("calls on consensus groups are traced, also with a store bound to the start c
   await fleet.addConsensusGroup("counter", 1, { module });
   const commands = listen("raft-kv:command");
   const storage = new AsyncLocalStorage<CallTrace>();
-  const { start } = tracingChannel<unknown, CallTrace>("raft-kv:command");
+  const { start } = tracingChannel<CallTrace>("raft-kv:command");
   start.bindStore(storage, (trace) => trace as CallTrace);
   stops.push(() => start.unbindStore(storage));
   expect(await fleet.command("counter", 3)).toBe(3);

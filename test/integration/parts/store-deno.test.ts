@@ -14,7 +14,7 @@
 import { join } from "node:path";
 import { isDeepStrictEqual } from "node:util";
 import { type Kv, type KvKeyPart, type KvListSelector, KvU64, openKv } from "@deno/kv";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it, onTestFinished } from "vitest";
 import { openStore, type Store } from "../../../ts/index.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
@@ -52,12 +52,12 @@ const part = fc.oneof(
 );
 
 /** Keys that often share a prefix, or are a prefix of one another. */
-function drawKeys(seed: number): TupleKey[] {
+function drawKeys(seed: number): Promise<TupleKey[]> {
   const stem = fc.constantFrom<TupleKey>([], ["a"], ["a", 1], ["a\0"], [-1n], [Uint8Array.of(0)]);
   const key = fc.tuple(stem, fc.array(part, { maxLength: 2 })).map((it) => it.flat());
-  return fc.sample(
+  return fc.sample<TupleKey>(
     key.filter((it) => it.length > 0),
-    { seed, numRuns: 200, unbiased: true },
+    { seed, numRuns: 200, plugins: [fc.unbiased()] },
   );
 }
 
@@ -205,8 +205,12 @@ it.each(SEEDS)("orders, lists and commits like Deno KV (seed %i)", async (seed) 
   await expect.poll(async () => (await kv.shards("store")).length).toBe(4);
   const deno = await openDeno();
   const seen = { committed: 0, failed: 0, listed: 0 };
-  const options = { seed, numRuns: OPERATIONS, unbiased: true };
-  for (const [step, operation] of fc.sample(operationsOn(drawKeys(seed)), options).entries()) {
+  const operations = await fc.sample<Operation>(operationsOn(await drawKeys(seed)), {
+    seed,
+    numRuns: OPERATIONS,
+    plugins: [fc.unbiased()],
+  });
+  for (const [step, operation] of operations.entries()) {
     try {
       if (operation.type === "get") {
         const { value } = await deno.get(operation.key);

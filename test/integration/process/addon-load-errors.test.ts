@@ -49,8 +49,6 @@ test.each([
   ["esm", REQUIRE],
   ["esm", ""],
 ] as const)("the error in a %s bundle names the setting that fixes it", async (format, js) => {
-  // Without `require`, a bundle can load built-in modules only through this function.
-  if (format === "esm" && js === "" && !("getBuiltinModule" in process)) return;
   const directory = project();
   const kind = format === "esm" ? "mjs" : "cjs";
   writeFileSync(join(directory, "program.mjs"), `import { createNode } from "raft-kv";${CALLS}`);

@@ -1,5 +1,5 @@
 /** A process that cannot create threads, as at a container's pid limit. */
-import { delimiter, join } from "node:path";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, it } from "vitest";
 import { freeAddresses } from "../node/support/cluster.ts";
@@ -12,14 +12,10 @@ const LOAD = { keyspace: "counts", clients: 4, keys: 500, ballast: 60_000 };
 const IDLE_MS = 12_000;
 /** Long enough for the periodic data directory check. */
 const CHECKED_MS = 4_000;
-/** The newest available Node.js, which starts no thread pool to load modules. */
-const RUNTIME = process.env.RAFT_KV_TEST_NODES?.split(delimiter).at(-1) || process.execPath;
 
 async function alone(options: object = {}): Promise<FaultyNode> {
   const [address] = (await freeAddresses(1)) as [string];
-  const node = new FaultyNode(address, "zone", { seeds: [address], memory: "16 MiB", ...options });
-  node.runtime = RUNTIME;
-  return node;
+  return new FaultyNode(address, "zone", { seeds: [address], memory: "16 MiB", ...options });
 }
 
 describe.runIf(process.platform === "linux")("a node that cannot create threads", () => {

@@ -64,9 +64,7 @@ for (const [page, program] of programs) {
     expect(promised.length).toBe(program.split("console.log(").length - 1);
     const directory = project();
     const tsconfigRaw = { compilerOptions: DECORATORS };
-    // Node.js before 24 has no `using`, and does not compile it when it runs TypeScript.
-    const supported = { using: true };
-    const options = { loader: "ts", target: "node20", supported, tsconfigRaw } as const;
+    const options = { loader: "ts", target: "node26", tsconfigRaw } as const;
     const { code } = transformSync(program, options);
     writeFileSync(join(directory, "program.mjs"), code);
     const ended = await attempt(process.execPath, ["program.mjs"], { cwd: directory, quiet: true });
@@ -83,7 +81,7 @@ it("every program in the docs type-checks", async () => {
     writeFileSync(join(directory, `${page.replaceAll("/", "-")}.mts`), program);
   }
   const compilerOptions = {
-    ...{ target: "es2022", lib: ["es2023", "esnext.disposable"], module: "nodenext" },
+    ...{ target: "esnext", lib: ["esnext"], module: "nodenext" },
     ...{ strict: true, noEmit: true, skipLibCheck: true, types: ["node"] },
     ...{ typeRoots: [join(ROOT, "node_modules/@types")], ...DECORATORS },
   };

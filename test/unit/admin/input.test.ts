@@ -1,5 +1,5 @@
 /** The strict reader of text, numbers and dates. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { decodeText, parseJson, parseRequestUrl, parseTime } from "../../../ts/admin/input.ts";
 
@@ -11,12 +11,12 @@ test.each(["/?k=M%C3%BCller", "/?k=M\xc3\xbcller"])("the URL %s is read as UTF-8
   expect(parseRequestUrl(target).searchParams.get("k")).toBe("Müller");
 });
 
-test("a double is accepted however a program prints it", () => {
+test("a double is accepted however a program prints it", async () => {
   const check = (number: number) => {
     for (const text of [String(number), number.toExponential(16), number.toExponential(30)])
       expect(parseJson(`[${text}]`, String)).toEqual([number + 0]);
   };
-  fc.assert(fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), check));
+  await fc.assert(fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), check));
   const others =
     '[9223372036854775808,1.50000000000000000000,0.10000000000000001,0e-999,"\\"1e999"]';
   expect(parseJson(others, String)).toEqual([2 ** 63, 1.5, 0.1, 0, '"1e999']);

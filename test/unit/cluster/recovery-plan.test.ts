@@ -133,7 +133,7 @@ describe("a group without its lost members", () => {
     expect(recoveryStep(facts([[2, shell]], [], [], forgets)).type).toBe("lost");
   });
 
-  test("is never forced if survivors have a quorum, or onto an older log", () => {
+  test("is never forced if survivors have a quorum, or onto an older log", async () => {
     const node = fc.integer({ min: 1, max: 7 });
     const voters = fc.uniqueArray(node, { minLength: 1, maxLength: 5 });
     const one = fc.record({
@@ -143,7 +143,7 @@ describe("a group without its lost members", () => {
       voterSets: fc.array(voters, { minLength: 1, maxLength: 2 }),
     });
     const all = fc.uniqueArray(one, { maxLength: 5, selector: (it) => it.node });
-    fc.assert(
+    await fc.assert(
       fc.property(all, fc.subarray([1, 2, 3, 4, 5, 6, 7]), (holders, lost) => {
         const held = holders.filter((it) => !lost.includes(it.node));
         const step = recoveryStep(

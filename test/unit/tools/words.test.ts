@@ -1,5 +1,5 @@
 /** Whatever is printed as a key reads back as that key, and ambiguous words are refused. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { fromJson, toJson } from "../../../ts/admin/json.ts";
 import { copyKey } from "../../../ts/base/codec/key.ts";
@@ -20,12 +20,12 @@ const scalar = fc.oneof(
 );
 const anyKey = fc.oneof(scalar, scalar, fc.array(scalar, { maxLength: 12 })).map(copyKey);
 
-test("a listed key reads back as itself", () => {
+test("a listed key reads back as itself", async () => {
   const property = fc.property(anyKey, (key) => {
     const [, word] = readArguments(get, ["store", keyAsWord(toJson(key))]).positionals;
     expect(fromJson(readKey(word!))).toEqual(key);
   });
-  fc.assert(property, { numRuns: 3_000 });
+  await fc.assert(property, { numRuns: 3_000 });
   const words = ["user:1", "007", "42", 42, "-x", ""].map(keyAsWord);
   expect(words).toEqual(["user:1", "007", '"42"', "42", '"-x"', '""']);
 });
@@ -44,13 +44,13 @@ test("the refusal of an empty value says how to write the empty string", () => {
   expect(() => readArguments(set, ["store", "k", ""])).toThrow(`'""'`);
 });
 
-test("a key in a message reads back as itself, or is refused if it was cut short", () => {
+test("a key in a message reads back as itself, or is refused if it was cut short", async () => {
   const property = fc.property(anyKey, (key) => {
     const word = describeKey(key);
     if (word.endsWith("...")) expect(() => readKey(word)).toThrow("looks like JSON");
     else expect(fromJson(readKey(word))).toEqual(key);
   });
-  fc.assert(property, { numRuns: 3_000 });
+  await fc.assert(property, { numRuns: 3_000 });
 });
 
 test.each(["1234e56", "1.10", "60.000", "1E3", "-0"])("the word %s is ambiguous", (word) => {

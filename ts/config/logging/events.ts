@@ -81,7 +81,10 @@ export class RaftKVEventEmitter extends EventEmitter<RaftKVEvents> {
   /** @internal How often each event was emitted, with or without listeners. */
   readonly counts = new Map<keyof RaftKVEvents, number>();
 
-  /** @internal The signature varies between versions of the Node.js types, so users inherit it. */
+  /** @internal Accepts only the node's events. Users inherit the signature of the Node.js types. */
+  override emit<Name extends keyof RaftKVEvents>(name: Name, ...args: RaftKVEvents[Name]): boolean;
+  /** @internal Cannot be called. It makes the override compatible with the inherited signature. */
+  override emit(name: string | symbol, ...args: never): boolean;
   override emit<Name extends keyof RaftKVEvents>(name: Name, ...args: RaftKVEvents[Name]): boolean {
     // Skip built-in events such as "newListener".
     if (Object.hasOwn(CHANNELS, name)) {

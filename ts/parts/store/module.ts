@@ -1,6 +1,6 @@
 /** The store's commands and queries. */
 
-import { isDeepStrictEqual, types } from "node:util";
+import { isDeepStrictEqual } from "node:util";
 import { checkKeySize } from "../../base/codec/store-key.ts";
 import { withoutStack } from "../../base/errors.ts";
 import { checkDuration, invalidOption, isPlainObject } from "../../base/validation.ts";
@@ -201,25 +201,9 @@ function skip(current: unknown, context: CommandContext): CommandOutcome<unknown
 
 function isEqual(current: unknown, expected: unknown): boolean {
   if (typeof current !== "object") return current === expected || Object.is(current, expected);
-  return isDeepStrictEqual(comparable(current), comparable(expected));
-}
-
-/**
- * A value must equal its own copy, or a compare-and-set loop would never end. This removes the two
- * obstacles: the change tracking of a large Map, and invalid dates, which Node.js 20 never matches.
- */
-function comparable(value: unknown): unknown {
-  const copy = copyValue(value);
-  const parts = new Set([copy]);
-  for (const part of parts) {
-    if (typeof part !== "object" || part === null || ArrayBuffer.isView(part)) continue;
-    if (types.isDate(part) && Number.isNaN(part.getTime())) {
-      Object.assign(part, { isInvalid: true }).setTime(0);
-    }
-    const children = types.isMap(part) || types.isSet(part) ? part : Object.values(part);
-    for (const child of children) if (typeof child === "object") parts.add(child);
-  }
-  return copy;
+  // A value must equal its own copy, or a compare-and-set loop would never end. Copying removes the
+  // change tracking of a large Map.
+  return isDeepStrictEqual(copyValue(current), copyValue(expected));
 }
 
 function add(current: unknown, amount: number | bigint): number | bigint {

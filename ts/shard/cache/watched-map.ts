@@ -185,13 +185,13 @@ export class WatchedMap extends Map<unknown, unknown> {
     return super.set(key, value);
   }
 
-  /** The built-in method of newer Node.js versions would bypass `get` and `set`. */
-  getOrInsert(key: unknown, value: unknown): unknown {
+  /** The built-in method would bypass `get` and `set`. */
+  override getOrInsert(key: unknown, value: unknown): unknown {
     return this.getOrInsertComputed(key, () => value);
   }
 
   /** Overridden for the same reason as `getOrInsert`. */
-  getOrInsertComputed(key: unknown, compute: (key: unknown) => unknown): unknown {
+  override getOrInsertComputed(key: unknown, compute: (key: unknown) => unknown): unknown {
     if (!this.has(key)) this.set(key, compute(key));
     return this.get(key);
   }

@@ -1,5 +1,5 @@
 /** Idempotency keys: a repeated command returns its first result. */
-import { createHash, hash } from "node:crypto";
+import { hash } from "node:crypto";
 import { withLegacyRules } from "../../base/codec/legacy-rules.ts";
 import { decodeValue, encodeBorrowed, encodeValue } from "../../base/codec/value.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
@@ -86,7 +86,5 @@ export class IdempotencyKey {
 
 /** Hashes via a string: a `Hash` object and an unpooled Buffer cost more than the hashing. */
 function sha256(first: Uint8Array, second: Uint8Array): Buffer {
-  // `crypto.hash` requires Node.js 20.12.
-  if (hash === undefined) return createHash("sha256").update(first).update(second).digest();
   return Buffer.from(hash("sha256", Buffer.concat([first, second]), "binary"), "latin1");
 }

@@ -52,7 +52,7 @@ async function main(): Promise<void> {
 
 if (process.argv[2] === "--child") {
   await runProgram(process.argv[3] ?? ":memory:", (report) => process.send?.(report));
-  process.disconnect();
+  process.disconnect?.();
 } else {
   await main();
 }

@@ -1,6 +1,6 @@
 /** Every structured-cloneable value round-trips through commands and queries. */
 import { deepStrictEqual } from "node:assert";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import type { RaftKVNode } from "../../../../ts/index.ts";
 import { mapModule, registerModule } from "../support/modules.ts";
@@ -58,7 +58,7 @@ async function mapNode(): Promise<RaftKVNode> {
 it("arbitrary values round-trip through keyspaces and groups", async () => {
   const { kv, fleet } = await mapNode();
   await fc.assert(
-    fc.asyncProperty(fc.oneof(tree, graph), async (value) => {
+    fc.property(fc.oneof(tree, graph), async (value) => {
       const expected = structuredClone(value);
       expect(await kv.command("k", "key", { set: value })).toBe("ok");
       if (value !== undefined) deepStrictEqual(await kv.query("k", "key", "get"), expected);
@@ -73,7 +73,7 @@ it("arbitrary values round-trip through keyspaces and groups", async () => {
 
 it("arbitrary values survive a restart", async () => {
   const dataDir = scratchDirectory();
-  const values = fc.sample(fc.oneof(tree, graph), { numRuns: 200, seed: 20 });
+  const values = await fc.sample(fc.oneof(tree, graph), { numRuns: 200, seed: 20 });
   const before = await openNode({ dataDir });
   const keyspace = await before.kv.openKeyspace("k", mapModule, null, policy);
   await Promise.all(values.map((value, at) => keyspace.command(at, { set: [value] })));

@@ -10,15 +10,13 @@ type Fault = DiskFault | `${"slow" | "stuck" | "failing"} names` | "no threads";
 
 /** Preloads `programs/faulty-system.c`, which implements the faults. */
 export class FaultyNode extends ProcessNode {
-  /** The Node.js executable. */
-  runtime: string = process.execPath;
   private readonly faults = scratchDirectory();
 
   protected override launch(options: string): Running {
     const library = join(this.faults, "system.so");
     execFileSync("cc", ["-shared", "-fPIC", "-o", library, programPath("faulty-system.c"), "-ldl"]);
     const args = [programPath("cluster-node.mjs"), options];
-    return startCommand(this.runtime, args, { LD_PRELOAD: library, FAULTS: this.faults });
+    return startCommand(process.execPath, args, { LD_PRELOAD: library, FAULTS: this.faults });
   }
 
   inject(fault: Fault, files = ""): void {

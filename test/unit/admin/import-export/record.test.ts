@@ -1,5 +1,5 @@
 /** The record format of export and import, and reading it from a stream. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { JsonLinesSource } from "../../../../ts/admin/import-export/json-lines.ts";
 import {

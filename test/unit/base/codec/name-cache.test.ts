@@ -1,5 +1,5 @@
 /** The property-name cache never changes the encoded bytes. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { writeName } from "../../../../ts/base/codec/name-cache.ts";
 import { writeText } from "../../../../ts/base/codec/text.ts";
@@ -12,8 +12,8 @@ const long = fc.tuple(name, fc.nat(40)).map(([text, length]) => text.padEnd(leng
 /** Repeats a name often enough for it to be cached. */
 const often = (text: string) => new Array<string>(20).fill(text);
 
-it("repeated and colliding names are encoded as ordinary strings", () => {
-  fc.assert(
+it("repeated and colliding names are encoded as ordinary strings", async () => {
+  await fc.assert(
     fc.property(fc.array(fc.oneof(name, long), { maxLength: 40, size: "max" }), (names) => {
       const [written, expected] = [new Writer(64), new Writer(64)];
       for (const each of names.flatMap((each) => often(each)).concat(names)) {

@@ -33,19 +33,13 @@ export const anyValue = fc
       withTypedArray: true,
       withSparseArray: true,
       withBoxedValues: true,
-      withUnicodeString: true,
+      stringUnit: "binary",
       withNullPrototype: true,
       maxDepth: 4,
     }),
     fc.array(fc.tuple(fc.nat(), fc.nat()), { maxLength: 5 }),
   )
-  .map(([value, links]) => withLinks(value, links))
-  .filter(hasNoInvalidDate);
-
-/** `deepStrictEqual` never considers two invalid dates equal. */
-export function hasNoInvalidDate(value: unknown): boolean {
-  return !objectsOf(value).some((object) => object instanceof Date && Number.isNaN(+object));
-}
+  .map(([value, links]) => withLinks(value, links));
 
 function objectsOf(value: unknown): object[] {
   const found = new Set<object>();

@@ -60,6 +60,7 @@ const unclonable: [string, unknown, string, RegExp][] = [
   ["a generator", [(function* () {})()], "the value[0]", /Generator/],
   ["an iterator", [[][Symbol.iterator]()], "the value[0]", /Iterator/],
   ["a formatter", [new Intl.NumberFormat()], "the value[0]", /NumberFormat/],
+  ["a Temporal value", [Temporal.Now.instant()], "the value[0]", /Temporal\.Instant/],
   ["a Blob", [new Blob([])], "the value[0]", /Blob/],
   ["a URL", [new URL("http://a")], "the value[0]", /URL/],
   ["a SocketAddress", [new SocketAddress({})], "the value[0]", /SocketAddress/],

@@ -14,7 +14,7 @@ import {
 } from "../../../../ts/base/codec/index.ts";
 import { captureValue, copyCaptured, TOO_LARGE } from "../../../../ts/base/codec/value.ts";
 import type { RaftKVError } from "../../../../ts/base/errors.ts";
-import { anyValue, failure, HOLE, hasNoInvalidDate, sparseArray } from "./support.ts";
+import { anyValue, failure, HOLE, sparseArray } from "./support.ts";
 
 /** Describes object identity within a value, numbering objects in visit order. */
 function shape(value: unknown): number[] {
@@ -59,9 +59,7 @@ describe("the value codec", () => {
 
   property.prop([fc.jsonValue()])("matches structuredClone for JSON values", expectCopies);
 
-  const dated = fc
-    .anything({ maxDepth: 3, maxKeys: 8, withDate: true, stringUnit: "binary" })
-    .filter(hasNoInvalidDate);
+  const dated = fc.anything({ maxDepth: 3, maxKeys: 8, withDate: true, stringUnit: "binary" });
   property.prop([dated])("matches structuredClone for objects with dates", expectCopies);
 
   test("preserves a shared reference that is far away or deeply nested", () => {

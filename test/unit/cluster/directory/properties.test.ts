@@ -1,5 +1,5 @@
 /** Any order of commands, late and repeated ones among them, keeps the directory's invariants. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import type { WorkflowStep } from "../../../../ts/cluster/directory/workflow.ts";
 import { Directory, INELIGIBLE_MS } from "./model.ts";
@@ -95,11 +95,11 @@ function perform(directory: Directory, one: Action) {
   }
 }
 
-test("any order of commands keeps the invariants, and all workflows come to an end", () => {
+test("any order of commands keeps the invariants, and all workflows come to an end", async () => {
   let merges = 0;
   let splits = 0;
   let converts = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 120, size: "max" }), (actions) => {
       const directory = new Directory();
       directory.open("a", { maxShards: 4 });
@@ -123,8 +123,8 @@ test("any order of commands keeps the invariants, and all workflows come to an e
   expect(converts).toBeGreaterThan(100);
 });
 
-test("repeating a finished step changes nothing", () => {
-  fc.assert(
+test("repeating a finished step changes nothing", async () => {
+  await fc.assert(
     fc.property(fc.array(action, { maxLength: 80, size: "max" }), step, (actions, late) => {
       const directory = new Directory();
       directory.open("a", { maxShards: 4 });

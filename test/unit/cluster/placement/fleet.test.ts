@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { FLEET_NAME, groupById, isGroupDeleted } from "../../../../ts/cluster/placement/state.ts";
 import { Fleet } from "./harness.ts";
@@ -157,7 +157,7 @@ describe("fleet", () => {
     expect([1, 2, 3].map((id) => isGroupDeleted(fleet.state, id))).toEqual([false, true, false]);
   });
 
-  test("never reuses a group id, whatever is repeated", () => {
+  test("never reuses a group id, whatever is repeated", async () => {
     const name = fc.constantFrom("a", "b", "c");
     const token = fc.constantFrom("t", "u", "v", "w");
     const step = fc.oneof(
@@ -165,7 +165,7 @@ describe("fleet", () => {
       fc.record({ do: fc.constant("remove" as const), name }),
       fc.record({ do: fc.constant("confirm" as const), group: fc.integer({ min: 2, max: 9 }) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
         const fleet = new Fleet();
         fleet.join(1);

@@ -1,5 +1,5 @@
 /** Invariants and convergence of the fleet under random command histories. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { decodeValue, encodeValue } from "../../../../ts/base/codec/value.ts";
 import type { FleetCommand } from "../../../../ts/cluster/placement/commands.ts";
@@ -261,8 +261,8 @@ function checkPlaced(state: FleetState): void {
 }
 
 describe("histories", () => {
-  test("change one member at a time, keep majorities, and end at the placement", () => {
-    fc.assert(
+  test("change one member at a time, keep majorities, and end at the placement", async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 120, size: "max" }), (steps) => {
         const fleet = new CheckedFleet();
         fleet.send({ type: "foundCluster", clusterId: "c", founder: 1 });

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { placeGroup } from "../../../../ts/cluster/placement/placement.ts";
 
@@ -13,8 +13,8 @@ const group = fc.integer({ min: 1, max: 2 ** 31 - 1 });
 const replicas = fc.integer({ min: 1, max: 5 });
 
 describe("placement", () => {
-  test("picks distinct nodes, up to the replica count", () => {
-    fc.assert(
+  test("picks distinct nodes, up to the replica count", async () => {
+    await fc.assert(
       fc.property(nodes, group, replicas, (all, id, count) => {
         const members = placeGroup(id, count, all);
         expect(members.length).toBe(Math.min(count, all.length));
@@ -23,8 +23,8 @@ describe("placement", () => {
     );
   });
 
-  test("uses zones round-robin", () => {
-    fc.assert(
+  test("uses zones round-robin", async () => {
+    await fc.assert(
       fc.property(nodes, group, replicas, (all, id, count) => {
         const members = placeGroup(id, count, all);
         for (const zone of new Set(all.map((node) => node.zone))) {
@@ -42,12 +42,12 @@ describe("placement", () => {
     );
   });
 
-  test("moves at most one member when a node joins", () => {
+  test("moves at most one member when a node joins", async () => {
     const fresh = fc.record({
       id: fc.integer({ min: 2 ** 52 + 1, max: 2 ** 52 + 9 }),
       zone: fc.constantFrom("a", "b", "c", "d"),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(nodes, fresh, group, replicas, (all, joining, id, count) => {
         const before = placeGroup(id, count, all);
         const after = placeGroup(id, count, [...all, joining]);
@@ -58,8 +58,8 @@ describe("placement", () => {
     );
   });
 
-  test("does not depend on the order in which nodes are given", () => {
-    fc.assert(
+  test("does not depend on the order in which nodes are given", async () => {
+    await fc.assert(
       fc.property(nodes, group, replicas, (all, id, count) => {
         expect(placeGroup(id, count, [...all].reverse())).toEqual(placeGroup(id, count, all));
       }),

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Trie } from "../../../../ts/cluster/placement/trie.ts";
 
@@ -14,8 +14,8 @@ function differences(before: Numbers, after: Numbers) {
 }
 
 describe("trie", () => {
-  test("is a sorted map that leaves every earlier version as it was", () => {
-    fc.assert(
+  test("is a sorted map that leaves every earlier version as it was", async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), fc.nat(), (steps, seed) => {
         let trie = Trie.empty<object>();
         let model: Numbers = new Map();

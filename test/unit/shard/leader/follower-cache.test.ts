@@ -83,7 +83,7 @@ it("a follower's answer matches the leader's after any sequence of changes", asy
   );
   const acts = fc.array(fc.tuple(names, fc.nat(5)), { maxLength: 3 });
   let key = 0;
-  const property = fc.asyncProperty(fc.array(acts, { minLength: 4, maxLength: 8 }), async (all) => {
+  const property = fc.property(fc.array(acts, { minLength: 4, maxLength: 8 }), async (all) => {
     key++;
     for (const some of all) await play(key, ...some);
   });

@@ -64,7 +64,7 @@ function disableThrottling(): void {
 }
 
 it("a split is refused during a large hook backlog and succeeds once it drains", async () => {
-  const { promise: isUp, resolve: comeUp } = withResolvers();
+  const { promise: isUp, resolve: comeUp } = Promise.withResolvers<void>();
   const { node, commandAll, split, warned, sizes } = await open({
     untilDone: true,
     onCommandCommitted: () => isUp,
@@ -79,7 +79,7 @@ it("a split is refused during a large hook backlog and succeeds once it drains",
 });
 
 it("a refused split does not redeliver hook events", async () => {
-  const { promise: isUp, resolve: comeUp } = withResolvers();
+  const { promise: isUp, resolve: comeUp } = Promise.withResolvers<void>();
   const delivered: number[] = [];
   const { node, commandAll, split, warned } = await open({
     untilDone: true,
@@ -167,7 +167,7 @@ it("a split moves a value that is larger than the message limit", async () => {
 });
 
 it("commands are refused while pending hook events exceed their byte limit", async () => {
-  const { promise: isUp, resolve: comeUp } = withResolvers();
+  const { promise: isUp, resolve: comeUp } = Promise.withResolvers<void>();
   const { keyspace } = await open({ untilDone: true, onCommandCommitted: () => isUp });
   const bring = new Uint8Array(HOOK_BACKLOG_BYTES_MAX / 32);
   for (let key = 0; key < 32; key++) await keyspace.command(key, { bring });
@@ -175,11 +175,3 @@ it("commands are refused while pending hook events exceed their byte limit", asy
   comeUp();
   await eventually("room", () => keyspace.command(0, {}).catch(() => false));
 });
-
-function withResolvers(): { promise: Promise<void>; resolve: () => void } {
-  let resolve = () => {};
-  const promise = new Promise<void>((given) => {
-    resolve = given;
-  });
-  return { promise, resolve };
-}

@@ -166,7 +166,7 @@ it.each([
     : { onCommandCommitted, untilDone: how !== "a hook" };
   const keyspace = await kv.openKeyspace("boards", module, hook, { maxShards: 1 });
   let [key, id] = [0, 0];
-  const property = fc.asyncProperty(bursts, async (all) => {
+  const property = fc.property(bursts, async (all) => {
     const [model, expectedEvents] = [new Model(), [] as unknown[]];
     [key, delivered] = [key + 1, []];
     for (const burst of all) {

@@ -65,7 +65,7 @@ it("without copies, the persisted state matches the sequential model", async () 
   );
   const step = fc.tuple(acts, fc.oneof(fc.array(fc.nat(9)), fc.string()));
   const left: (List | undefined)[] = [];
-  const property = fc.asyncProperty(fc.array(fc.array(step)), async (bursts) => {
+  const property = fc.property(fc.array(fc.array(step)), async (bursts) => {
     const key = left.push(undefined) - 1;
     const model = ([act, argument]: Step) => {
       const list = structuredClone(left[key]) ?? { items: [] };

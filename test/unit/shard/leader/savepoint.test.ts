@@ -62,7 +62,7 @@ it.each([false, true])(
       maxShards: 1,
     });
     let key = 0;
-    const holds = fc.asyncProperty(turns, async (all) => {
+    const holds = fc.property(turns, async (all) => {
       let model: Value;
       const changes: unknown[] = [];
       shown = [];

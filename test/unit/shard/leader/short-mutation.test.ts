@@ -1,5 +1,5 @@
 /** The fast path for encoding small mutations. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import { type Key, keyIdentity } from "../../../../ts/base/codec/key.ts";
 import { encodeValue, isPrimitive } from "../../../../ts/base/codec/value.ts";
@@ -37,7 +37,7 @@ const edge = fc
 const long = fc.oneof(fc.nat(300), fc.nat(2 ** 29), fc.maxSafeNat(), edge);
 const amount = fc.oneof({ weight: 6, arbitrary: fc.nat(260) }, fc.constant(0.5));
 
-it("the fast encoder produces the same bytes as field-by-field encoding", () => {
+it("the fast encoder produces the same bytes as field-by-field encoding", async () => {
   let short = 0;
   const mutation = fc.record({
     ...{ key: text, version: long, request: long, position: fc.nat(300) },
@@ -45,7 +45,7 @@ it("the fast encoder produces the same bytes as field-by-field encoding", () => 
     what: fc.constantFrom("value" as const, "end" as const, "nothing" as const),
     endsAfter: long,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(mutation, (it) => {
       const written = new Writer(64);
       writeByte(written, 7);

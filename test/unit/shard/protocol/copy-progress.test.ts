@@ -1,5 +1,5 @@
 /** Copy progress stays compact and never overstates how recently a key was copied. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, it } from "vitest";
 import {
   advanceProgress,
@@ -7,9 +7,9 @@ import {
   watermarkOf,
 } from "../../../../ts/shard/protocol/copy-progress.ts";
 
-it("the watermark is monotonic, and every hash has been copied up to it", () => {
+it("the watermark is monotonic, and every hash has been copied up to it", async () => {
   const chunks = fc.array(fc.tuple(fc.integer({ min: 1, max: 40 }), fc.nat(50)), { minLength: 60 });
-  fc.assert(
+  await fc.assert(
     fc.property(chunks, (steps) => {
       const given = new Array<number>(100).fill(0);
       let [progress, changes] = [progressAfter(0), 0];

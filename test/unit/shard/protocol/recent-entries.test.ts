@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { isShortTextKey, keyIdentity, Writer, writeKey } from "../../../../ts/base/codec/index.ts";
 import type { ValuePerKey } from "../../../../ts/shard/module/module.ts";
@@ -50,13 +50,13 @@ describe("recent entries", () => {
     expect(kept).toBeLessThan(RECENT_ENTRIES_MAX * 1.01);
   });
 
-  it("stay consistent with a table through removals", () => {
+  it("stay consistent with a table through removals", async () => {
     const step = fc.record({
       hash: fc.nat(30),
       fingerprint: fc.constantFrom(0, 1, 16, -16),
       remove: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 200, size: "max" }), (steps) => {
         const [recent, table] = [new RecentEntries(), new Map<string, ShardEntry>()];
         for (const { hash, fingerprint, remove } of steps) {
@@ -73,7 +73,7 @@ describe("recent entries", () => {
 });
 
 describe("a legacy shard", () => {
-  it("never answers for another key that has the same hashes", () => {
+  it("never answers for another key that has the same hashes", async () => {
     const keys = ["aa", "ab", "a", "", "1", 1, ["1"], "\u00e9", "\u0119", "x".repeat(127), true];
     const module: ValuePerKey = {
       command: (previous, _size, key, arg) =>
@@ -86,7 +86,7 @@ describe("a legacy shard", () => {
       key: fc.constantFrom(...keys),
       argument: fc.oneof(fc.constant("unset"), fc.nat()),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60, size: "max" }), (steps) => {
         const group = new Group(1, module, { start: 0, end: END });
         const model = new Map<unknown, unknown>();
@@ -109,13 +109,13 @@ describe("a legacy shard", () => {
 });
 
 describe("isShortTextKey", () => {
-  it("matches only the encoding of the same short string", () => {
+  it("matches only the encoding of the same short string", async () => {
     const some = fc.oneof(
       fc.string({ maxLength: 3 }),
       fc.string({ minLength: 120, maxLength: 130 }),
       fc.constantFrom("\u00ff", "\u0100", "\ud800", 7, true, 3n, ["a"]),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(some, some, fc.boolean(), (key, other, same) => {
         const writer = new Writer();
         writer.reserve(1);

@@ -18,9 +18,6 @@ const TEMPLATE_NAME = /my-service(-raft-kv)?/g;
 /** Kubernetes appends a revision hash, and the result must fit a 63-character label. */
 const STATEFUL_SET_NAME_LENGTH_MAX = 52;
 
-const RUNS_TYPESCRIPT = Boolean(Reflect.get(process.features, "typescript"));
-const TOO_OLD = `It needs Node.js 22.18, and this is ${process.version}: use --javascript for this version.`;
-
 type Language = "typescript" | "javascript";
 /** File contents by name. */
 type Files = Readonly<Record<string, string>>;
@@ -34,7 +31,7 @@ export const init: CliCommand = {
     "as one process or three; see its README.md. Overwrites nothing and needs no cluster.",
   options: {
     with: { type: "string", help: `PARTS: any of ${PARTS.join(",")}`, isList: true },
-    javascript: { type: "boolean", help: "for Node.js before 22.18, which cannot run TypeScript" },
+    javascript: { type: "boolean", help: "generate JavaScript instead of TypeScript" },
   },
   async run({ positionals: [folder = ""], options, json, screen }) {
     checkLocalPath("FOLDER", folder, "Name a new or empty folder");
@@ -51,12 +48,9 @@ export const init: CliCommand = {
       ...renderTemplates(name, language, parts),
     };
     write(path, files);
-    const lines = [
-      `Created a service in ${folder}. See ${join(folder, "README.md")} for the next steps.`,
-      ...(language === "typescript" && !RUNS_TYPESCRIPT ? [TOO_OLD] : []),
-    ];
+    const created = `Created a service in ${folder}. See ${join(folder, "README.md")} for the next steps.`;
     if (json) screen.json({ folder: path, files: Object.keys(files).sort() });
-    else for (const line of lines) screen.line(line);
+    else screen.line(created);
     return EXIT.good;
   },
 };
@@ -108,7 +102,7 @@ function manifest(name: string, language: Language): string {
     version: "0.1.0",
     private: true,
     type: "module",
-    engines: { node: isTyped ? ">=22.18" : ">=20" },
+    engines: { node: ">=26" },
     scripts: {
       start: `node service.${extension}`,
       cluster: `node cluster.${extension}`,
@@ -116,7 +110,7 @@ function manifest(name: string, language: Language): string {
       ...(isTyped && { check: "tsc" }),
     },
     dependencies: { "raft-kv": VERSION },
-    ...(isTyped && { devDependencies: { "@types/node": "^22.18.0", typescript: "^6.0.0" } }),
+    ...(isTyped && { devDependencies: { "@types/node": "^26.0.0", typescript: "^7.0.0" } }),
   };
   return `${JSON.stringify(fields, null, 2)}\n`;
 }
