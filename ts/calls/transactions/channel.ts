@@ -28,6 +28,8 @@ const CALL_MS = 1_000;
 const INQUIRY_MS = 1_000;
 /** The time without news after which its reply counts as lost. */
 const REPLY_MS = 3_000;
+/** Added to `CALL_MS` and `REPLY_MS` for each unanswered request, since a burst keeps the peer busy. */
+const REQUEST_MS = 0.5;
 /** Bytes in unanswered RPCs at which larger requests wait, instead of timing out on the way. */
 const OPEN_BYTES_MAX: number = 2 * TRANSACTION_BYTES_MAX;
 const SMALL_BYTES_MAX: number = 4 * 1024;
@@ -148,6 +150,16 @@ class Link {
     return this.openBytes + this.unsentBytes >= OPEN_BYTES_MAX;
   }
 
+  private get busyMs(): number {
+    return Math.floor(REQUEST_MS * Math.min(this.outstanding.size, REQUESTS_PER_CALLER_MAX));
+  }
+
+  /** The peer may be busy with the earlier requests, and they may still be in flight. */
+  private get callTimeout(): number {
+    const bytes = Math.min(this.outstandingBytes, OPEN_BYTES_MAX);
+    return timeoutForPayload(CALL_MS + this.busyMs, bytes);
+  }
+
   private add(sent: Sent, outstanding: Outstanding): void {
     this.outstanding.set(sent[0], outstanding);
     this.outstandingBytes += outstanding.bytes;
@@ -168,8 +180,7 @@ class Link {
     this.unsentBytes = 0;
     this.openCalls++;
     this.openBytes += unsentBytes;
-    // The peer may be busy with the earlier requests, and they may still be in flight.
-    const timeout = timeoutForPayload(CALL_MS, Math.min(this.outstandingBytes, OPEN_BYTES_MAX));
+    const timeout = this.callTimeout;
     this.calls
       .call(
         this.node,
@@ -178,7 +189,7 @@ class Link {
       )
       .then(
         (answers) => this.answered(requests, answers as Answered[]),
-        (error: unknown) => this.failed(requests, error),
+        (error: unknown) => this.failed(requests, error, timeout),
       )
       .then(() => {
         this.openBytes -= unsentBytes;
@@ -192,39 +203,50 @@ class Link {
 
   private answered(requests: readonly Sent[], answers: readonly Answered[]): void {
     const now = performance.now();
-    const confirm = (id: number) => {
+    for (const [id, reply] of answers) if (reply !== null) this.settle(id, reply);
+    this.confirm(answers, now);
+    this.confirm(requests, now);
+    if (now - this.inquiredAt >= HOLD_MS) this.inquire(now);
+  }
+
+  private confirm(items: readonly (Sent | Answered)[], now: number): void {
+    for (const [id] of items) {
       const outstanding = this.outstanding.get(id);
       if (outstanding !== undefined) outstanding.confirmedAt = now;
-    };
-    for (const [id, reply] of answers) {
-      if (reply === null) confirm(id);
-      else this.settle(id, reply);
     }
-    for (const [id] of requests) confirm(id);
-    if (now - this.inquiredAt >= HOLD_MS) this.inquire(now);
   }
 
   /** A leader of 0.4.0 ignores inquiries, so its replies count as lost once they are late. */
   private inquire(now: number): void {
     // After a stall of either side, the peer gets the chance to answer first.
     const hasStalled = now - this.inquiredAt > INQUIRY_MS;
+    const lostAfterMs = REPLY_MS + this.busyMs;
     this.inquiredAt = now;
     this.inquiries = [];
     for (const [id, { confirmedAt }] of this.outstanding) {
-      if (now - confirmedAt >= REPLY_MS && !hasStalled) this.settle(id, UNKNOWN);
+      if (now - confirmedAt >= lostAfterMs && !hasStalled) this.settle(id, UNKNOWN);
       else if (now - confirmedAt >= INQUIRY_MS) this.inquiries.push(id);
     }
   }
 
   /** A lost reply may have carried the answer to any request that was sent. */
-  private failed(requests: readonly Sent[], error: unknown): Promise<unknown> | undefined {
-    if (error instanceof RaftKVError && error.code === "OVERLOADED") {
+  private failed(
+    requests: readonly Sent[],
+    error: unknown,
+    timeout: number,
+  ): Promise<unknown> | undefined {
+    const code = error instanceof RaftKVError ? error.code : undefined;
+    if (code === "OVERLOADED") {
       for (const [id] of requests) this.settle(id, BUSY);
       return pause(BUSY_DELAY_MS, undefined);
     }
-    const isUndelivered = error instanceof RaftKVError && error.code === "NO_LEADER";
+    // An RPC from before a burst had too little time. Later ones decide, and ask about its requests.
+    if (code === "TIMEOUT" && this.callTimeout > 2 * timeout) {
+      this.confirm(requests, performance.now());
+      return undefined;
+    }
     for (const { group } of this.outstanding.values()) this.onUnresponsive(this.node, group);
-    if (isUndelivered) for (const [id] of requests) this.settle(id, ELSEWHERE);
+    if (code === "NO_LEADER") for (const [id] of requests) this.settle(id, ELSEWHERE);
     for (const [id] of this.unsent.splice(0)) this.settle(id, ELSEWHERE);
     this.unsentBytes = 0;
     for (const [, { resolve }] of this.held.splice(0)) resolve(ELSEWHERE);

@@ -1,6 +1,7 @@
 /** The transaction RPC. */
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, it, onTestFinished, vi } from "vitest";
+import { RaftKVError } from "../../../../ts/base/errors.ts";
 import { overloaded } from "../../../../ts/base/flow/budget.ts";
 import type { Caller, NodeRpc, RpcMessage } from "../../../../ts/calls/rpc/node-rpc.ts";
 import { TransactionChannel } from "../../../../ts/calls/transactions/channel.ts";
@@ -61,7 +62,12 @@ function loopback(carry = (message: RpcMessage): RpcMessage | Promise<RpcMessage
     handle(_type: string, handler: typeof receive) {
       receive = handler;
     },
-    call: async (_node: number, message: RpcMessage) => receive(await carry(message), CALLER),
+    call: (_node: number, message: RpcMessage, timeoutMs: number) =>
+      new Promise((resolve, reject) => {
+        setTimeout(() => reject(new RaftKVError("TIMEOUT", "no reply")), timeoutMs);
+        const deliver = async () => receive(await carry(message), CALLER);
+        deliver().then(resolve, reject);
+      }),
   };
   const serve = () => new Promise<TransactionReply>((done) => served.push(done));
   const channel = new TransactionChannel(calls as unknown as NodeRpc, serve, unresponsive);
@@ -127,4 +133,40 @@ it("a full queue costs only the requests that met it, and does not blame the lea
   await advance(500);
   expect(await earlier).toEqual(DONE);
   expect(unresponsive).not.toHaveBeenCalled();
+});
+
+/** Carries messages to a leader whose event loop is blocked for the first `milliseconds`. */
+function blockedFor(milliseconds: number): (message: RpcMessage) => Promise<RpcMessage> {
+  let unblocked: Promise<void> | undefined;
+  return (message) => {
+    unblocked ??= new Promise((resolve) => setTimeout(resolve, milliseconds));
+    return unblocked.then(() => message);
+  };
+}
+
+it.each([0, 1])(
+  "waits for a leader that is busy with a burst, after %i requests",
+  async (ahead) => {
+    const { send, advance, finish, unresponsive } = loopback(blockedFor(3_500));
+    const replies = Array.from({ length: ahead }, () => send());
+    await advance(100);
+    replies.push(...Array.from({ length: 8_000 }, () => send()));
+    await advance(5_000);
+    expect(finish()).toBe(replies.length);
+    await advance(500);
+    expect(new Set(await Promise.all(replies))).toEqual(new Set([DONE]));
+    expect(unresponsive).not.toHaveBeenCalled();
+  },
+);
+
+it.each([
+  [1, 1_200],
+  [8_000, 5_200],
+])("gives up on %i requests to a frozen leader within %i ms", async (count, limit) => {
+  const { send, advance, unresponsive } = loopback(blockedFor(60_000));
+  const replies: TransactionReply[] = [];
+  for (let at = 0; at < count; at++) void send().then((reply) => replies.push(reply));
+  await advance(limit);
+  expect(replies).toEqual(Array(count).fill(UNKNOWN));
+  expect(unresponsive).toHaveBeenCalled();
 });
