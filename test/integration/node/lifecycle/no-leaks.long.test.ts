@@ -1,13 +1,15 @@
 /** Opening and closing nodes repeatedly leaks no threads, handles or memory. */
 import { readdirSync } from "node:fs";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { describe, expect, it } from "vitest";
 import { createNode } from "../../../../ts/index.ts";
 import { counterModule } from "../support/modules.ts";
 import { scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
-/** The number of rounds that the allocator needs to reach a steady state. */
-const WARM_UP = 150;
+/** The number of rounds that the allocator and the V8 heap need to reach a steady state. */
+const WARM_UP = 600;
 const MEMORY_ROUNDS = 400;
 const DISK_ROUNDS = 40;
 /** A node takes about 2 MiB, so this detects leaked nodes, but not a kilobyte per round. */
@@ -21,7 +23,8 @@ interface Usage {
 }
 
 function usage(): Usage {
-  (globalThis as { gc?: () => void }).gc?.();
+  setFlagsFromString("--expose-gc");
+  runInNewContext("gc")();
   return {
     threads: readdirSync("/proc/self/task").length,
     handles: readdirSync("/proc/self/fd").length,
