@@ -256,8 +256,10 @@ export class KeyCache implements KeyHolder {
 const KEY_BYTES = 600;
 /** Heap bytes per unit of cache weight (`weight.ts`). */
 const VALUE_FACTOR = 2;
-/** The cache's share of V8's heap limit or of the shards' memory budget, whichever is lower. */
+/** The cache's share of V8's old generation or of the shards' memory budget, whichever is lower. */
 const SHARE: number = 1 / 8;
+/** V8's heap limit includes up to this much for the young generation, which holds no lasting values. */
+const YOUNG_BYTES_MAX: number = 96 * 1024 * 1024;
 /** The number of keys examined after each expiry batch. */
 const EXPIRED_SCAN_KEYS = 4_000;
 /** This many keys skip probation, up to half the capacity, which saves reloading them. */
@@ -309,7 +311,10 @@ export class CacheEvictor {
 
   /** `memory` is the shards' memory budget outside V8's heap, in bytes. */
   constructor(memory: number) {
-    this.bytesMax = SHARE * Math.min(getHeapStatistics().heap_size_limit, memory);
+    const limit = getHeapStatistics().heap_size_limit;
+    // A low limit may come with a smaller young generation, whose size V8 does not report.
+    const oldBytes = Math.max(limit - YOUNG_BYTES_MAX, limit / 4);
+    this.bytesMax = SHARE * Math.min(oldBytes, memory);
     this.directKeysMax = Math.min(DIRECT_KEYS, this.bytesMax / KEY_BYTES / 2);
   }
 
