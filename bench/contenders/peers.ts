@@ -7,16 +7,16 @@ import { join } from "node:path";
 
 /** Pinned versions of the peers' packages. */
 const PACKAGES = {
-  "better-sqlite3": "12.9.0",
+  "better-sqlite3": "13.3.0",
   etcd3: "1.1.2",
-  ioredis: "5.8.2",
-  lmdb: "3.5.6",
+  ioredis: "6.2.0",
+  lmdb: "3.5.12",
   // The packages that `raft-kv/parts` replaces, and their peer dependencies.
-  "connect-redis": "10.0.0",
+  "connect-redis": "11.0.0",
   "express-session": "1.19.0",
   redis: "6.4.0",
-  bullmq: "6.7.12",
-  "rate-limiter-flexible": "11.6.2",
+  bullmq: "6.9.14",
+  "rate-limiter-flexible": "11.10.0",
 };
 const CLOCK_TICKS_PER_SECOND = 100;
 

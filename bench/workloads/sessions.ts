@@ -77,7 +77,8 @@ const connectRedis: RedisPackage = {
   name: "connect-redis",
   async connect(peers, port) {
     const { createClient } = peers.load("redis") as { createClient(options: object): RedisClient };
-    const { RedisStore } = peers.load("connect-redis") as {
+    // The package exports nothing to `require`, which can still load its file.
+    const { RedisStore } = peers.load("./node_modules/connect-redis/dist/connect-redis.js") as {
       RedisStore: new (options: object) => Store;
     };
     const client = createClient({ socket: { host: "127.0.0.1", port } });
