@@ -39,28 +39,21 @@ async function members(count: number): Promise<Member[]> {
   return seeds.map((listen) => new Member({ listen, seeds }));
 }
 
-// Nodes wait only a second for each other, so after a longer stall they no longer start together.
-const DESPITE_STALLS = { retry: 1 };
-
-it(
-  "groups have three voters from their first command when the nodes start together",
-  DESPITE_STALLS,
-  async () => {
-    const all = await members(3);
-    await Promise.all(all.map((member) => member.open("zone")));
-    const { node } = all[0] as Member;
-    expect(await node.kv.command("counts", "key", "add")).toBe(1);
-    const binding = all.map((member) => member.node.fleet.bindGroupModule("sum", sumModule));
-    await Promise.all([node.fleet.addConsensusGroup("sum", 3, { module: sumModule }), ...binding]);
-    for (const key of ["b", "c", "d"]) await node.kv.command("counts", key, "add");
-    await node.fleet.admin.split("counts_0");
-    const groups = fleetOf(node).groups.values();
-    expect(groups.length).toBe(5);
-    for (const { id, name } of groups) expect(await votersOf(node, id), name).toBe(3);
-    // Only the fleet group starts with a single voter, the cluster's founder.
-    expect(all.flatMap(({ voters }) => voters)).toEqual([3]);
-  },
-);
+it("groups have three voters from their first command when the nodes start together", async () => {
+  const all = await members(3);
+  await Promise.all(all.map((member) => member.open("zone")));
+  const { node } = all[0] as Member;
+  expect(await node.kv.command("counts", "key", "add")).toBe(1);
+  const binding = all.map((member) => member.node.fleet.bindGroupModule("sum", sumModule));
+  await Promise.all([node.fleet.addConsensusGroup("sum", 3, { module: sumModule }), ...binding]);
+  for (const key of ["b", "c", "d"]) await node.kv.command("counts", key, "add");
+  await node.fleet.admin.split("counts_0");
+  const groups = fleetOf(node).groups.values();
+  expect(groups.length).toBe(5);
+  for (const { id, name } of groups) expect(await votersOf(node, id), name).toBe(3);
+  // Only the fleet group starts with a single voter, the cluster's founder.
+  expect(all.flatMap(({ voters }) => voters)).toEqual([3]);
+});
 
 it("single-voter groups gain two voters in one membership change", async () => {
   const [address, ...free] = (await freeAddresses(3)) as [string, string, string];
