@@ -1,12 +1,11 @@
 /** Publish/subscribe cases that the socket.io adapter tests do not cover. */
 import { randomBytes } from "node:crypto";
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { expect, it, vi } from "vitest";
 import { createNode, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
 import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { Messages, openMessages } from "../../../ts/parts/messages.ts";
 import { createTestCluster } from "../../../ts/tools/testing/index.ts";
+import { collectGarbage } from "../../garbage.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { eventually } from "../node/support/waiting.ts";
 
@@ -32,8 +31,6 @@ it.each([
 });
 
 it("does not retain a closed node without listeners", async () => {
-  setFlagsFromString("--expose-gc");
-  const collect = runInNewContext("gc") as () => void;
   async function used(): Promise<WeakRef<object>> {
     await using node = createNode({ dataDir: ":memory:" });
     await node.fleet.activate("zone");
@@ -44,7 +41,7 @@ it("does not retain a closed node without listeners", async () => {
   }
   const messages = await used();
   await eventually("the messages to be gone", () => {
-    collect();
+    collectGarbage();
     return messages.deref() === undefined;
   });
 });

@@ -1,10 +1,9 @@
 /** Removing a group ends its in-flight calls and frees its state. */
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { DataModule } from "../../../../ts/index.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
+import { collectGarbage } from "../../../garbage.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf } from "../support/internals.ts";
 import { openNode } from "../support/nodes.ts";
@@ -12,8 +11,6 @@ import { sumModule } from "../support/placement.ts";
 import { eventually } from "../support/waiting.ts";
 
 it("the state of a removed group is garbage-collected", async () => {
-  setFlagsFromString("--expose-gc");
-  const collect = runInNewContext("gc") as () => void;
   const states: WeakRef<object>[] = [];
   const module: DataModule<object, null, null> = {
     init: () => ({}),
@@ -32,7 +29,7 @@ it("the state of a removed group is garbage-collected", async () => {
   }
   // The node retains the most recently used key.
   await eventually("the states to be gone", () => {
-    collect();
+    collectGarbage();
     return states.filter((state) => state.deref() !== undefined).length <= 1;
   });
 });

@@ -1,9 +1,8 @@
 /** Opening and closing nodes repeatedly leaks no threads, handles or memory. */
 import { readdirSync } from "node:fs";
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { describe, expect, it } from "vitest";
 import { createNode } from "../../../../ts/index.ts";
+import { collectGarbage } from "../../../garbage.ts";
 import { counterModule } from "../support/modules.ts";
 import { scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
@@ -23,8 +22,7 @@ interface Usage {
 }
 
 function usage(): Usage {
-  setFlagsFromString("--expose-gc");
-  runInNewContext("gc")();
+  collectGarbage();
   return {
     threads: readdirSync("/proc/self/task").length,
     handles: readdirSync("/proc/self/fd").length,

@@ -1,12 +1,11 @@
 /** Eviction from the leader's key cache. */
 import { createHash } from "node:crypto";
-import { setFlagsFromString } from "node:v8";
-import { runInNewContext } from "node:vm";
 import { expect, it } from "vitest";
 import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
 import { MISSING } from "../../../../ts/shard/cache/committed.ts";
 import { CacheEvictor, KeyCache } from "../../../../ts/shard/cache/key-cache.ts";
 import type { Shard } from "../../../../ts/shard/protocol/entry.ts";
+import { collectGarbage } from "../../../garbage.ts";
 
 /** Enough memory to cache about 800 keys. */
 const MEMORY = 4 * 1024 * 1024;
@@ -134,8 +133,6 @@ it("one oversized value stays cached without evicting the others", () => {
 });
 
 it("evicted keys can be garbage-collected", async () => {
-  setFlagsFromString("--expose-gc");
-  const collect = runInNewContext("gc") as () => void;
   const { keys, add } = keysOf(1, new CacheEvictor(MEMORY));
   const dropped: WeakRef<CachedKey>[] = [];
   for (let at = 0; at < 10_000; at++) {
@@ -145,7 +142,7 @@ it("evicted keys can be garbage-collected", async () => {
   }
   // A collection in progress retains objects allocated during it, so poll.
   const left = () => {
-    collect();
+    collectGarbage();
     return dropped.filter((key) => key.deref() !== undefined).length;
   };
   await expect.poll(left).toBeLessThan(100);
