@@ -116,7 +116,7 @@ export interface ReportsContext {
   readonly electionTimeout: number;
   /** Groups with a local replica. */
   storedGroups(): Iterable<number>;
-  /** Storage problems. */
+  /** Problems with storage and memory. */
   problems(): readonly string[];
   deployment(): DeploymentReport;
   readonly clients: ClientRegistry;

@@ -7,6 +7,7 @@ import { Refusal, type Result } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
 import { indexOfInvalidTerm } from "../shard/module/term-checks.ts";
 import { isClearDenied, isIdsFull, isWithdrawn } from "../shard/protocol/refusals.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../shard/protocol/transaction-record.ts";
 import { uniqueFailureOf } from "../shard/protocol/unique-terms.ts";
 
 /** Errors of unserved calls that capture a stack trace, per second. */
@@ -209,7 +210,7 @@ function suffixOf({ keyspace, group }: CallTarget, outcome: Outcome): string {
 export function commandError(refusal: Refusal, target: CallTarget, id?: string): RaftKVError {
   const details = { outcome: "not applied", ...target } as const;
   if (isWithdrawn(refusal)) return overloadError("command_queue_delay", target);
-  if (id !== undefined && isIdsFull(refusal))
+  if ((id !== undefined || target.keyspace === TRANSACTION_IDS_KEYSPACE) && isIdsFull(refusal))
     return overloaded(
       "idempotency_keys",
       refusal.message + suffixOf(target, "not applied"),

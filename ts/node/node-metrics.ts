@@ -20,12 +20,10 @@ import {
 import { isOnProbation } from "../cluster/placement/safety.ts";
 import { FLEET_GROUP } from "../cluster/placement/state.ts";
 import type { RaftKVEvents } from "../config/logging/events.ts";
-import { chargedIdBytes } from "../shard/leader/write/shard-ids.ts";
 import { ownCallCounts } from "./core/call-counts.ts";
 import type { Core } from "./core/core.ts";
 import type { LocalKeyspaces } from "./keyspaces/local-keyspaces.ts";
 import { unavailableGroups } from "./readiness.ts";
-import { idCapacityOf } from "./wiring/shard-context.ts";
 
 /** Options of `RaftFleet.metrics`. */
 export interface MetricsOptions {
@@ -233,8 +231,8 @@ function idempotencyKeys(out: Exposition, core: Core): void {
   out.gauge("idempotency_key_bytes", "Memory that they use.", total("idBytes"));
   out.gauge(
     "idempotency_capacity_used_max",
-    "Greatest share of a shard's capacity that they use. From 1, it refuses new ones.",
-    Math.max(0, ...shards.map(chargedIdBytes)) / idCapacityOf(core),
+    "Share of this node's budget for them that is in use. From 1, new ones are refused.",
+    core.idBudget.used(),
   );
 }
 

@@ -4,7 +4,6 @@ import type { DirectoryState } from "../directory/state.ts";
 import type { ListedShard } from "./action.ts";
 import { type ClusterLoad, mebibytes, percent } from "./cluster-load.ts";
 import type { IsHeld } from "./holds.ts";
-import { crowdedShards } from "./id-capacity.ts";
 import { obstacleToRelief, overloading } from "./relieve-busy-members.ts";
 import {
   aboveThresholds,
@@ -14,7 +13,7 @@ import {
 } from "./split-thresholds.ts";
 
 /** The shards that are explained. */
-export const BUSY_SHARDS_MAX = 10;
+const BUSY_SHARDS_MAX = 10;
 
 /** A shard that is above its policy's limit or keeps its leader busy, and that no change helps. */
 export interface BusyShard {
@@ -24,14 +23,13 @@ export interface BusyShard {
   readonly reason: string;
 }
 
-/** The shards that are full of ids, that overload their leaders, or that are above their limits. */
+/** The shards that overload their leaders, or that are above their limits. */
 export function busyShards(load: ClusterLoad, state: DirectoryState, isHeld: IsHeld): BusyShard[] {
   const explain = ({ keyspace, entry }: ListedShard, finding: string, obstacle: string | null) =>
     obstacle === null || entry.lock !== null
       ? []
       : { keyspace: keyspace.name, shard: entry.name, reason: `${finding}, but ${obstacle}` };
   return [
-    ...crowdedShards(load).flatMap((it) => explain(it.shard, it.finding, it.obstacle)),
     ...overloading(load).flatMap(([shard, leader]) => {
       const finding = `it takes ${percent(shard.cpu)} of the busy ${leader.thread} of ${leader.name}`;
       return explain(shard, finding, obstacleToRelief(shard, leader, isHeld));

@@ -28,10 +28,11 @@ export interface ShardContents {
 }
 
 /** The memory that a shard's idempotency keys take. */
-interface IdLoad {
+export interface IdLoad {
   readonly bytes: number;
+  /** What one shard should hold at most. A leader of 0.5.0 refuses new ids beyond it. */
   readonly capacity: number;
-  /** The share of the capacity that they are charged. From 1, new ones are refused. */
+  /** The share of that in use. */
   readonly used: number;
 }
 

@@ -15,7 +15,7 @@ import {
   type Shard,
 } from "./cluster-load.ts";
 import type { HasRelapsed, IsHeld } from "./holds.ts";
-import { idsFitTogether } from "./id-capacity.ts";
+import { idsFitTogether } from "./id-lookups.ts";
 import { shardBytesMax } from "./split-thresholds.ts";
 
 /** The CPU time of two neighbours below which they merge. */

@@ -19,7 +19,7 @@ import {
 } from "./cluster-load.ts";
 import { gathering } from "./gather-leaders.ts";
 import { HOLD_INTERVALS, Holds } from "./holds.ts";
-import { idSplits } from "./id-capacity.ts";
+import { idSplits } from "./id-lookups.ts";
 import type { MemberLoad } from "./load-reporter.ts";
 import { merges, thresholdMerges } from "./merge-thresholds.ts";
 import { migrations } from "./migrations.ts";

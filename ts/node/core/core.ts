@@ -95,6 +95,7 @@ import { ownCallCounts } from "./call-counts.ts";
 import { registerCancellationRpc } from "./cancellation-rpc.ts";
 import { ClusterController } from "./cluster-controller.ts";
 import { ClusterFeatures } from "./cluster-features.ts";
+import { IdBudget } from "./id-budget.ts";
 import { Lookups } from "./lookups.ts";
 import type { MetadataFeed } from "./metadata-feed.ts";
 import type { KeyspacesPort, SharedMember } from "./ports.ts";
@@ -142,6 +143,7 @@ export class Core implements NodeContext, HostListener {
   readonly cuts: CutParticipant;
   readonly conflicts: ConflictChecks;
   readonly shardIds: ShardIdCalls;
+  readonly idBudget: IdBudget;
   readonly spool: Spool;
   readonly clusterConflict: ClusterConflict = new ClusterConflict();
   readonly nodeLog: NodeLog;
@@ -268,6 +270,17 @@ export class Core implements NodeContext, HostListener {
     this.shardSurvey = new ShardSurvey(this);
     const storedGroups = () => [FLEET_GROUP, ...this.groups.storedGroups()];
     this.diskChecks = new DiskChecks(this, storedGroups);
+    this.idBudget = new IdBudget({
+      node: identity.node,
+      bytesMax: settings.memory,
+      isDiskless: settings.dataDir === ":memory:",
+      calls: this.calls,
+      storedGroups: () => this.groups.storedGroups(),
+      usage: (group) => engine.shardInfo(group),
+      keyspaceOf: (group) => groupById(this.fleet, group)?.settings.keyspace as string | undefined,
+      votersOf: (group) => groupById(this.fleet, group)?.members ?? [],
+      nameOf: (node) => this.nameOf(node),
+    });
     this.clients = new ClientRegistry(this.calls);
     this.reports = new NodeReports({
       engine,
@@ -275,7 +288,11 @@ export class Core implements NodeContext, HostListener {
       calls: this.calls,
       node: identity.node,
       storedGroups,
-      problems: () => [...this.diskChecks.problems, ...this.host.problems()],
+      problems: () => [
+        ...this.diskChecks.problems,
+        ...this.host.problems(),
+        ...this.idBudget.problems(),
+      ],
       deployment: () => ({
         code: this.keyspaces?.metrics.fingerprints() ?? new Map(),
         clusterConflict: this.clusterConflict.current,

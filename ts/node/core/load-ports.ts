@@ -3,12 +3,12 @@
 import { scheduler } from "../../base/flow/scheduler.ts";
 import type { LeaderOffload } from "../../cluster/health/leader-offload.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
+import { idLoad } from "../../cluster/planner/id-lookups.ts";
 import type { LedShard, LoadReporterPorts } from "../../cluster/planner/load-reporter.ts";
 import { machineId, SpareCores } from "../../cluster/planner/spare-cores.ts";
 import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
 import type { NativeShardInfo } from "../../replica/addon/engine-types.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import { chargedIdBytes, idCapacity } from "../../shard/leader/write/shard-ids.ts";
 
 /** The measurements of this node's threads, shards and machine. */
 export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReporterPorts {
@@ -39,10 +39,9 @@ export function loadPorts(core: NodeContext, offload: LeaderOffload): LoadReport
 
 /** `infos` caches each shard's info, which is costly to read and changes only with an entry. */
 function takeShards(
-  { host, engine, settings }: NodeContext,
+  { host, engine }: NodeContext,
   infos: WeakMap<NativeShard, NativeShardInfo>,
 ): LedShard[] {
-  const capacity = idCapacity(settings.memory);
   const led: LedShard[] = [];
   for (const { machine, leading, group } of host.all()) {
     if (!(machine instanceof NativeShard)) continue;
@@ -56,7 +55,7 @@ function takeShards(
     if (info?.status !== "serving") continue;
     const { start, end, keys, bytes } = info;
     const keyBytes = bytes > shardBytesMax(0) ? engine.dominantKeyBytes(group) : 0;
-    const ids = { bytes: info.idBytes, capacity, used: chargedIdBytes(info) / capacity };
+    const ids = idLoad(info.idBytes);
     const { keyspace } = machine;
     led.push({ keyspace, group, start, end, keys, bytes, keyBytes, ids, ...work });
   }

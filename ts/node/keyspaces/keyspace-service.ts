@@ -43,7 +43,7 @@ import type { GroupOptions, RaftOptions } from "../../config/options/raft-option
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
-import { crowdedExplicitShards, plannerPorts } from "../wiring/planner-ports.ts";
+import { plannerPorts } from "../wiring/planner-ports.ts";
 import { NodeReporterPorts } from "../wiring/reporter-ports.ts";
 import { restorePointPorts } from "../wiring/restore-point-ports.ts";
 import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
@@ -122,10 +122,7 @@ export class KeyspaceService extends KeyspaceAccess {
     };
     keyspaces.onDirectoryLeader = (leading) => service.lead(leading);
     keyspaces.onShardApplied = (shard, name) => service.thresholdChecks.add(shard, name);
-    core.reports.busyShards = () => [
-      ...(service.planner?.busyShards() ?? []),
-      ...crowdedExplicitShards(core, service.ports.directory()),
-    ];
+    core.reports.busyShards = () => service.planner?.busyShards() ?? [];
     core.reports.copyProgress = () => service.executor?.progress();
     service.snapshots.ownCuts = new SnapshotCuts({
       calls: core.calls,

@@ -3,7 +3,6 @@
 import { Deadline } from "../../base/flow/deadline.ts";
 import { repeatUntil } from "../../base/flow/retry.ts";
 import { FAULT_TOLERANT_VOTERS } from "../../base/limits.ts";
-import { isAutomatic } from "../../base/policy.ts";
 import { OWN_CALL } from "../../calls/call.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
 import {
@@ -14,15 +13,12 @@ import {
   votersOf,
 } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
-import { BUSY_SHARDS_MAX, type BusyShard } from "../../cluster/planner/busy-shards.ts";
 import { firstLeader } from "../../cluster/planner/first-leader.ts";
-import { IDS_CROWDED, idsFinding } from "../../cluster/planner/id-capacity.ts";
 import { LOAD_CALL, type MemberLoad } from "../../cluster/planner/load-reporter.ts";
 import { CONVERT_LEVEL } from "../../cluster/planner/migrations.ts";
 import type { PlannerPorts } from "../../cluster/planner/planner.ts";
 import type { WorkflowPorts } from "../../cluster/resharding/ports.ts";
 import { schedule } from "../../cluster/timer.ts";
-import { chargedIdBytes, idCapacity } from "../../shard/leader/write/shard-ids.ts";
 import type { Core } from "../core/core.ts";
 import { keyspaceModule } from "../keyspaces/local-keyspaces.ts";
 
@@ -92,20 +88,4 @@ export async function joinLeaders(
   if (movesNow) await until(() => groupById(core.fleet, id)?.created !== false);
   await core.fleetCommand({ type: "preferLeader", name: group.name, node, spreads: true });
   if (movesNow) await until(async () => (await core.reads.leader(id, OWN_CALL)) === node);
-}
-
-/** The shards led here that are nearly full of ids, and that the planner does not poll. */
-export function crowdedExplicitShards(core: Core, { keyspaces }: DirectoryState): BusyShard[] {
-  const crowded: BusyShard[] = [];
-  for (const { name: keyspace, policy, shards } of keyspaces.values()) {
-    if (isAutomatic(policy)) continue;
-    for (const { name: shard, group } of shards) {
-      const info = core.host.replica(group)?.leading ? core.engine.shardInfo(group) : null;
-      const used = info === null ? 0 : chargedIdBytes(info) / idCapacity(core.settings.memory);
-      if (used < IDS_CROWDED) continue;
-      const reason = `${idsFinding(used)}, but its policy ignores them: raise minShards`;
-      crowded.push({ keyspace, shard, reason });
-    }
-  }
-  return crowded.slice(0, BUSY_SHARDS_MAX);
 }

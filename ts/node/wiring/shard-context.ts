@@ -8,7 +8,6 @@ import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
 import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
-import { idCapacity } from "../../shard/leader/write/shard-ids.ts";
 import { DecodeLimiter } from "../../shard/read-cache/key-lookup.ts";
 import type { Core } from "../core/core.ts";
 
@@ -40,7 +39,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
     isListening: core.settings.listen !== undefined,
     spool: core.spool,
     transactionPeers: core.transactionRouter,
-    ids: { bytesMax: idCapacityOf(core), features: core.features },
+    ids: { budget: core.idBudget, features: core.features },
     decodeLimiter: decodeLimiterOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     notifyChanged: (to, keyspace, hashes) => waitsOf(to).notify(to, keyspace, hashes),
@@ -48,11 +47,6 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
       if (await hasNextEntry(core, group, after)) sendEntryNotification(waitsOf(to), to, group);
     },
   };
-}
-
-/** The bytes of idempotency keys at which a shard that this node leads refuses new ones. */
-export function idCapacityOf({ settings }: Core): number {
-  return idCapacity(settings.memory);
 }
 
 /** Memoizes a factory per node. */

@@ -30,11 +30,11 @@ export function isClearDenied({ code, message }: Refusal): boolean {
 const IDS_FULL_PREFIX = "the shard has no room for another id";
 
 /** The refusal for a new idempotency key. A caller of 0.4.0 reports it as a failed command. */
-export function idsFull(bytesMax: number): Refusal {
+export function idsFull(node: string, bytesMax: number): Refusal {
   const message =
-    `${IDS_FULL_PREFIX}, because it keeps each for ten minutes and has used its capacity of ` +
+    `${IDS_FULL_PREFIX}, because the ids on ${node} have used its budget of ` +
     `${Math.round(bytesMax / 2 ** 20)} MiB. Retry later with the same id. For a higher rate, ` +
-    "return smaller results or spread the keys over more shards";
+    "return smaller results or raise the memory option";
   return new Refusal("COMMAND_FAILED", message);
 }
 

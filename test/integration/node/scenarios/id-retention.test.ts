@@ -54,15 +54,15 @@ async function fill(counters: Counters): Promise<number> {
   throw new Error("the shard took 40 MB of results");
 }
 
-it("a full shard refuses new ids and answers repeats, also after a restart", async () => {
+it("a full node refuses new ids and answers repeats, also after a restart", async () => {
   const options = { ...SMALL_MEMORY, dataDir: scratchDirectory() };
   const first = await openNode(options);
   const taken = await fill(await countersOf(first));
   expect(taken * LARGE).toBeGreaterThan(15 * 2 ** 20);
   expect(taken * LARGE).toBeLessThan(18 * 2 ** 20);
   expect(await gauge(first, "idempotency_capacity_used_max")).toBeGreaterThan(0.99);
-  expect((await first.fleet.admin.status()).busyShards).toMatchObject([
-    { shard: "counters_0", reason: expect.stringMatching(/refuses new ones, .* raise minShards/) },
+  expect((await first.fleet.admin.status()).problems).toEqual([
+    expect.stringMatching(/budget for idempotency keys is full, and keyspace counters has/),
   ]);
   await first.close();
 
@@ -78,35 +78,72 @@ it("a full shard refuses new ids and answers repeats, also after a restart", asy
   expect(Number(await counters.command("key-0", 1))).toBe((count as number) + 1);
 });
 
-it("the automatic policy splits a shard that fills up with ids", async () => {
+it("shards share one budget, and a busy keyspace leaves a quiet one room", async () => {
   const node = await openNode(SMALL_MEMORY);
-  const counters = await node.kv.openKeyspace("counters", counter);
-  const count = 1_800;
-  for (let from = 0; from < count; from += KEYS) await sendAll(counters, from, from + KEYS);
-  await waitForShards(node, "counters", 2);
-  const { decisions } = await node.fleet.admin.status();
-  expect(decisions[0]?.text).toMatch(/^split counters_0: its idempotency keys use \d+ %/);
-  expect(await sendAll(counters, 0, count)).toEqual(firstResults(count));
+  const quiet = await countersOf(node);
+  const busy = await node.kv.openKeyspace("busy", counter, null, { minShards: 8, maxShards: 8 });
+  await waitForShards(node, "busy", 8);
+  const taken = await fill(busy);
+  expect(taken * LARGE).toBeGreaterThan(10 * 2 ** 20);
+  expect(taken * LARGE).toBeLessThan(18 * 2 ** 20);
+  expect(await sendAll(quiet, 0, 100)).toEqual(firstResults(100));
+  expect((await fill(quiet)) * LARGE).toBeLessThan(3 * 2 ** 20);
 });
 
-it("a split of a full shard makes room, and a merge of two full ones loses no id", async () => {
+it("a leader refuses the ids for which a follower has no room", async () => {
+  await using cluster = await createTestCluster({ nodes: 3, start: countersOf });
+  const leader = await cluster.leaderOf("counters_0");
+  const follower = cluster.nodes.find((node) => node !== leader) as TestNode;
+  Object.assign(coreOf(follower).idBudget, { bytesMax: 2 ** 20 });
+  const counters = await countersOf(leader);
+  let id = 0;
+  await vi.waitFor(async () => {
+    id += KEYS;
+    const results = await sendAll(counters, id - KEYS, id);
+    expect(String(results[0])).toContain(
+      `the ids on ${follower.name} have used its budget of 1 MiB`,
+    );
+  }, 20_000);
+  expect(await send(counters, 0, LARGE)).toBe(1);
+  await cluster.kill(follower);
+  await vi.waitFor(() => send(counters, id, 1), 20_000);
+});
+
+it("the ids of transactions count, and their repeats are answered when it is full", async () => {
+  const node = await openNode({ ...SMALL_MEMORY, dataDir: ":memory:" });
+  const counters = await countersOf(node);
+  const atomic = (id: number) =>
+    node.kv
+      .atomic()
+      .command(counters, `key-${id % KEYS}`, 400_000)
+      .commit({ id: `${id}` });
+  const interactive = (id: string) => node.kv.transaction(() => id.length, { id });
+  await interactive("first");
+  let taken = 0;
+  while (taken < 100 && (await atomic(taken).catch(() => null)) !== null) taken++;
+  expect(taken).toBeGreaterThan(35);
+  expect(taken).toBeLessThan(45);
+  const full = { code: "OVERLOADED", budget: "idempotency_keys", outcome: "not applied" };
+  await expect(interactive("second")).rejects.toMatchObject(full);
+  // At once, so that new ids and repeats share a batch.
+  const outcomes = await Promise.allSettled([0, 1_000, 1, 1_050, 0].map(atomic));
+  const repeated = { value: ["1".padEnd(400_000)] };
+  const refused = { reason: full };
+  expect(outcomes).toMatchObject([repeated, refused, repeated, refused, repeated]);
+  expect(await interactive("first")).toBe(5);
+  expect(await counters.query("key-0", null)).toBe(1);
+});
+
+it("a split and a merge of a full shard lose no id, and count none twice", async () => {
   const node = await openNode(SMALL_MEMORY);
   const counters = await countersOf(node);
   const taken = await fill(counters);
   await node.fleet.admin.split("counters_0");
   await eventually("the idle sender to free the ids that it gave away", async () => {
-    return (await gauge(node, "idempotency_capacity_used_max")) < 0.75;
+    return (await gauge(node, "idempotency_key_bytes")) < 18 * 2 ** 20;
   });
-  // Enough for the two shards to hold more than one may store by itself.
-  const more: [number, unknown][] = [];
-  for (let id = 10_000; more.length < taken / 2; id++) {
-    const result = await send(counters, id, LARGE).catch(() => null);
-    if (result !== null) more.push([id, result]);
-    expect(id).toBeLessThan(20_000);
-  }
   await node.fleet.admin.merge((await counters.shards())[1]?.name as string);
   expect(await sendAll(counters, 0, taken)).toEqual(firstResults(taken));
-  for (const [id, result] of more) expect(await send(counters, id, LARGE)).toBe(result);
 });
 
 it("all but the latest ids expire after ten minutes, which frees their memory and room", async () => {

@@ -3,6 +3,7 @@ import { AUTOMATIC_POLICY, type SplitMergePolicyFields } from "../../../../ts/ba
 import { type Decision, HASH_SPACE } from "../../../../ts/cluster/directory/state.ts";
 import type { Workflow } from "../../../../ts/cluster/directory/workflow.ts";
 import { firstLeader } from "../../../../ts/cluster/planner/first-leader.ts";
+import { idLoad } from "../../../../ts/cluster/planner/id-lookups.ts";
 import { type LedShard, LoadReporter } from "../../../../ts/cluster/planner/load-reporter.ts";
 import { Planner } from "../../../../ts/cluster/planner/planner.ts";
 import { Directory } from "../directory/model.ts";
@@ -17,7 +18,7 @@ export interface Demand {
   bytes?: number;
   /** Further bytes, in one key. */
   largeKey?: number;
-  /** Bytes of idempotency keys, and further ones of one key. The model's shards take up to 256 MiB. */
+  /** Bytes of idempotency keys, and further ones of one key. */
   ids?: number;
   hotKeyIds?: number;
   /** Time in the module, at 1 ms per call. */
@@ -200,11 +201,9 @@ export class Cluster {
       ];
       const calls = moduleMs + (overhead + engine) / 0.05;
       const keyBytes = start === 0 ? (demand.largeKey ?? 0) : 0;
-      const capacity = 256 * MIB;
       const hotKeyIds = start === 0 ? (demand.hotKeyIds ?? 0) : 0;
-      const idBytes = Math.min(share(demand.ids) + hotKeyIds, capacity);
       return {
-        ids: { bytes: idBytes, capacity, used: idBytes / capacity },
+        ids: idLoad(share(demand.ids) + hotKeyIds),
         ...{ keyspace, group, start, end, keys: end - start },
         ...{ bytes: share(demand.bytes) + keyBytes, keyBytes },
         ...{ calls, localCalls: demand.isLocal ? calls : 0, moduleMs, overhead, engine },

@@ -26,31 +26,21 @@ function onOneMachine(cluster: Cluster, cores: number): Cluster {
 }
 
 describe("idempotency keys", () => {
-  test("split a shard before it is full, and keep the halves apart until they fit in half", async () => {
-    const demand = { ids: 190 * MIB };
+  test("split a shard at 288 MiB, and keep the halves apart until they take less than 192 MiB", async () => {
+    const demand = { ids: 280 * MIB };
     const cluster = clusterWith(demand);
     expect(await cluster.run(A_WHILE)).toEqual([]);
-    demand.ids = 200 * MIB;
+    demand.ids = 290 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual(["split"]);
-    demand.ids = 130 * MIB;
+    demand.ids = 200 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual([]);
-    demand.ids = 120 * MIB;
+    demand.ids = 190 * MIB;
     expect(await cluster.run(A_WHILE)).toEqual(["merge"]);
   });
 
   test("of one key cause only one split", async () => {
     const cluster = clusterWith({ hotKeyIds: 300 * MIB });
     expect(await cluster.run(A_WHILE)).toEqual(["split"]);
-    expect(reasons(cluster)).toEqual([
-      "its idempotency keys use 100 % of its capacity and it refuses new ones, but few keys have most of them",
-    ]);
-  });
-
-  test("cause no splits that let them outgrow the members' memory", async () => {
-    const cluster = clusterWith({ ids: 100_000 * MIB });
-    await cluster.run(A_WHILE);
-    expect(cluster.leaders()).toHaveLength(8);
-    expect(reasons(cluster)[0]).toMatch(/but those of all shards take 2048 MiB/);
   });
 });
 

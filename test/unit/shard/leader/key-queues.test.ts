@@ -57,7 +57,7 @@ function createQueues(
       propose: (_group, number) => void written.push(`entry ${number}`),
     },
     ...{ group: 1, node: 1, time: new ReplicaContext(ignore) },
-    ids: { bytesMax: 0, features: undefined as never },
+    ids: { budget: undefined as never, features: undefined as never },
     resume: (run) => run(),
     heap: { bytesMax: 0, isOverfull: false, trim: ignore },
     runner: new CommandRunner("numbers", numbers),

@@ -101,7 +101,7 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     notifyOfEntry: () => undefined,
     hasOthers: () => false,
     isListening: false,
-    ids: { bytesMax: 0, features: undefined as never },
+    ids: { budget: undefined as never, features: undefined as never },
     sendResults: () => Promise.reject(),
   };
   const shard = new NativeShard({

@@ -30,6 +30,7 @@ import {
   retryFor,
   type TransactionReply,
 } from "../../protocol/transaction-messages.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../protocol/transaction-record.ts";
 import type { TermChange } from "../../protocol/unique-terms.ts";
 import type { QueryExpiry } from "../expiry/expiry.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
@@ -284,7 +285,16 @@ export class Evaluator {
   private run(key: StagedKey, operation: Operation, given: CommandEnvironment): Result {
     const [isCommand, argument, isRestore] = operation;
     if (isRestore) return key.restore(argument);
-    return isCommand ? key.command(argument, given) : this.query(key, argument);
+    if (!isCommand) return this.query(key, argument);
+    return this.idRefusal(key, argument) ?? key.command(argument, given);
+  }
+
+  /** A known id passes, so that a repeated transaction is recognized while the budget is full. */
+  private idRefusal(key: StagedKey, record: Uint8Array): Refusal | null {
+    const { shard, queues } = this.context;
+    if (shard.keyspace !== TRANSACTION_IDS_KEYSPACE || key.version !== 0 || key.isWrite)
+      return null;
+    return queues.ids.admitTransaction(key.bytes + record.length);
   }
 
   private rollBack(key: StagedKey, savepoint: Savepoint): void {

@@ -1,7 +1,7 @@
 /** The leader's part in storing idempotency keys. The counterpart is `crates/state/src/ids/`. */
 
-import type { NativeEngine, NativeShardInfo } from "../../../replica/addon/engine-types.ts";
-import type { Result } from "../../../replica/machine/machine.ts";
+import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
+import type { Refusal, Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { IdempotencyKey } from "../../commands/idempotency.ts";
 import { type Sender, sessionIn } from "../../commands/senders.ts";
@@ -18,13 +18,8 @@ import { idsFull } from "../../protocol/refusals.ts";
 /** The feature level from which shards store ids in segments and keep them for ten minutes. */
 export const ID_SEGMENTS_LEVEL = 4;
 
-/**
- * Memory for the ids that a shard has stored itself, unless the node's whole budget is less. It
- * sustains 5,000 a second if a key and its result take up to 90 bytes.
- */
-const SHARD_ID_BYTES_MAX: number = 384 * 1024 * 1024;
-/** Bytes of new ids after which the shard's usage is read again. */
-const USAGE_CHECK_BYTES = 256 * 1024;
+/** The memory of an id besides its key and reply. */
+const ID_OVERHEAD_BYTES = 24;
 
 /** The interval at which a shard logs its ID clock while ids wait to expire. */
 export const ID_TICK_MS = 10_000;
@@ -36,8 +31,11 @@ const LEVEL_WAIT_MS_MAX = 2_000;
 const TRIM_MS = 5;
 /** They end after this many in a row have freed nothing. */
 const TRIM_MISSES_MAX = 100;
-/** Below this share of the capacity, ordinary entries free them soon enough. */
+/** In a shard with less than both this share of the budget and these bytes, ordinary entries do. */
 const TRIM_SHARE_MIN = 0.25;
+const TRIM_BYTES_MIN: number = 96 * 2 ** 20;
+
+const SESSIONS_FULL = idsFull("its leader", 4 * 2 ** 20);
 
 const NO_KEY = new Uint8Array(0);
 /** The sizes of the header of a `lookupId` reply and of each session to evict. */
@@ -46,10 +44,18 @@ const SESSION_BYTES = 16;
 /** An acknowledgement that covers all requests, and so evicts a whole session. */
 const ALL: number = 2 ** 53 - 1;
 
+/** The node's budget for idempotency keys. */
+export interface IdAdmission {
+  readonly bytesMax: number;
+  /** Returns a refusal if a replica of this group has no room for a new id. */
+  refusal(group: number): Refusal | null;
+  /** Counts an id that is about to be logged. */
+  spend(group: number, bytes: number): void;
+}
+
 /** What the node decides about idempotency keys. */
 export interface IdSettings {
-  /** A shard's capacity. */
-  readonly bytesMax: number;
+  readonly budget: IdAdmission;
   readonly features: {
     isSupported(level: number): boolean;
     isEnabled(level: number): boolean;
@@ -70,19 +76,6 @@ export interface ShardIdsContext {
   send(write: (writer: EntryWriter) => void): void;
 }
 
-/** A shard's capacity under a leader with this option `memory`. */
-export function idCapacity(memory: number): number {
-  return Math.min(SHARD_ID_BYTES_MAX, memory);
-}
-
-/**
- * The bytes that count towards a shard's capacity. Ids from other shards count half, so that two
- * busy shards can merge without refusing new ones.
- */
-export function chargedIdBytes({ idBytes, receivedIdBytes }: NativeShardInfo): number {
-  return Math.max(idBytes - receivedIdBytes, idBytes / 2);
-}
-
 /**
  * Looks up a shard's idempotency keys, admits new ones while there is room, and ages them.
  *
@@ -99,8 +92,6 @@ export class ShardIds {
   private isEnabling = false;
   /** Whether the wait for the level is over. Later attempts to enable it hold up nothing. */
   private hasWaited = false;
-  /** Bytes that may be admitted before the usage is read again. */
-  private room = 0;
   private clock = 1;
   /** When the clock was last read, by `performance.now()`. */
   private readAt = 0;
@@ -118,7 +109,6 @@ export class ShardIds {
     this.hasLevel ||= (info?.idClock ?? 0) > 0;
     this.clock = info?.idClock || 1;
     this.readAt = performance.now();
-    this.room = 0;
     this.isStarted = true;
     if (info?.needsIdClock) this.scheduleTick();
     // An earlier leader may not have finished.
@@ -176,19 +166,21 @@ export class ShardIds {
     id.target = null;
     const reply = engine.findId(group, key, id.name);
     if (reply !== null) return id.resultIn(reply);
-    if (!this.usesSegments) id.target = this.chooseSession(key, id.request, senders);
-    else if (this.hasRoom()) id.target = "segments";
-    return id.isNew ? RUN_AGAIN : idsFull(settings.bytesMax);
+    if (!this.usesSegments) {
+      id.target = this.chooseSession(key, id.request, senders);
+      return id.isNew ? RUN_AGAIN : SESSIONS_FULL;
+    }
+    const refusal = settings.budget.refusal(group);
+    if (refusal === null) id.target = "segments";
+    return refusal ?? RUN_AGAIN;
   }
 
-  private hasRoom(): boolean {
-    if (this.room > 0) return true;
-    const { engine, group, settings } = this.context;
-    const info = engine.shardInfo(group);
-    const free = settings.bytesMax - (info === null ? 0 : chargedIdBytes(info));
-    this.room = Math.min(free, USAGE_CHECK_BYTES);
-    this.scheduleTick();
-    return this.room > 0;
+  /** Counts a transaction's new id, which is an ordinary key, or returns the refusal for it. */
+  admitTransaction(bytes: number): Refusal | null {
+    const { group, settings } = this.context;
+    const refusal = settings.budget.refusal(group);
+    if (refusal === null) settings.budget.spend(group, bytes);
+    return refusal;
   }
 
   /** The session that stores an id as 0.4.0 does. Older ids make room only while it is a member. */
@@ -214,17 +206,18 @@ export class ShardIds {
     }
     if (inSessions.length > 0) writeInSessions(writer, key, inSessions);
     if (inSegments.length === 0) return;
+    const { group, settings } = this.context;
     const start = writer.length;
     writer.addIds(this.readClock(), inSegments);
     key.sections++;
-    this.room -= writer.length - start;
+    const overhead = inSegments.length * (ID_OVERHEAD_BYTES + key.encoded.length);
+    settings.budget.spend(group, writer.length - start + overhead);
     this.scheduleTick();
   }
 
-  /** Adds the ids of a restore, whatever the capacity. Needs the feature level. */
+  /** Adds the ids of a restore, whatever the budget. Needs the feature level. */
   writeRestored(writer: EntryWriter, ids: readonly CommandId[]): void {
     writer.addRestoredIds(this.readClock(), ids);
-    this.room = 0;
     this.scheduleTick();
   }
 
@@ -250,9 +243,10 @@ export class ShardIds {
    */
   private trim(lowest = Infinity, misses = 0): void {
     const { engine, group, settings, resume, send } = this.context;
+    const bytesMin = Math.min(settings.budget.bytesMax * TRIM_SHARE_MIN, TRIM_BYTES_MIN);
     const step = () => {
       const info = engine.shardInfo(group);
-      if (!this.usesSegments || !info || info.idBytes < settings.bytesMax * TRIM_SHARE_MIN) return;
+      if (!this.usesSegments || !info || info.idBytes < bytesMin) return;
       if (info.status !== "serving") return this.trim();
       send((writer) => writer.addIds(this.readClock(), []));
       if (info.idBytes < lowest) this.trim(info.idBytes);
