@@ -546,7 +546,7 @@ components:
       type: [string, number, boolean, object, array]
       items: {}
     Terms:
-      description: Terms for the first fields of an index. `start` is inclusive and `end` exclusive, and both begin with the `prefix`.
+      description: Terms for the first fields of an index. `start` is inclusive and `end` exclusive, and both begin with the `prefix`. One alone selects only terms of its type.
       type: array
       items: { $ref: "#/components/schemas/Value" }
     Cursor: { type: integer, minimum: 0, default: 0, description: The previous page's `next`. }

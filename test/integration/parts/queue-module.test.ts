@@ -236,6 +236,7 @@ it("passes the module check", () => {
       return { type: "work", worker: "", ends, want: 3, lease: LEASE };
     },
     queries: ["wait", "counts", { dead: 10 }],
+    keys: ["queue"],
   });
 });
 

@@ -1,7 +1,7 @@
 /** The module check: the problems it reports, and the code it accepts. */
 import { randomUUID } from "node:crypto";
 import { describe, expect, it } from "vitest";
-import { RaftKVError, type ValuePerKey } from "../../../ts/index.ts";
+import { defineModel, RaftKVError, type ValuePerKey } from "../../../ts/index.ts";
 import {
   assertValuePerKey,
   checkValuePerKey,
@@ -53,7 +53,8 @@ describe("clocks and randomness", () => {
     ["has a size by chance", () => [0, 1, 1, Math.random()]],
     [
       "fails by chance",
-      () => {
+      (_previous, _key, arg) => {
+        if (arg === 1) return [0, 1, 1, 1];
         throw new Error(`by chance ${Math.random()}`);
       },
     ],
@@ -349,8 +350,36 @@ describe("a correct module", () => {
 
   it("is reported as inconclusive if it rejects every command", () => {
     const report = checkValuePerKey(sound, { commands: () => 1, count: 150 });
-    expect(report.ok).toBe(true);
+    expect(report.ok).toBe(false);
     expect(String(report)).toMatch(/^The check is inconclusive: .*150 commands.*too much/);
+  });
+
+  it.each<[string, Partial<ModuleExamples>, string, RegExp]>([
+    ["no commands", { commands: [] }, "inconclusive", /empty/],
+    ["no keys", { keys: [] }, "inconclusive", /empty/],
+    ["no value to query", { commands: ["release"] }, "inconclusive", /left a value/],
+    ["only failing queries", { queries: ["price"] }, "inconclusive", /all 1 query.*no price/],
+    ["an unknown command", { commands: [{ hold: "ada" }, "sell"] }, "unknown", /named "sell"/],
+    ["an unknown query", { commands: ["release"], queries: ["owner"] }, "unknown", /"owner"/],
+    ["a call without a name", { commands: [{ hold: "ada" }, 5] }, "unknown", /not 5/],
+  ])("fails with %s", (_, changes, kind, message) => {
+    const Seat = defineModel({
+      initial: () => ({ holder: "" }),
+      commands: {
+        hold: (seat, holder: string) => void Object.assign(seat, { holder }),
+        release: (_seat, _: undefined, context) => context.delete(),
+      },
+      queries: {
+        holder: (seat) => seat.holder,
+        price() {
+          throw new Error("no price");
+        },
+      },
+    }) as ValuePerKey;
+    const examples = { commands: [{ hold: "ada" }], queries: ["holder"] };
+    expect(checkValuePerKey(Seat, examples).ok).toBe(true);
+    expect(problemsOf(Seat, { ...examples, ...changes })).toMatchObject([{ kind }]);
+    expect(() => assertValuePerKey(Seat, { ...examples, ...changes })).toThrow(message);
   });
 
   it("gets the same examples from the same seed", () => {

@@ -91,7 +91,8 @@ const UNTAGGED_CLASSES = [BlockList, SocketAddress, X509Certificate];
  */
 export function objectKind(value: object): ObjectKind {
   const prototype: unknown = Object.getPrototypeOf(value);
-  if (prototype === Object.prototype || prototype === null) return "plain";
+  if (prototype === Object.prototype) return "plain";
+  if (prototype === null) return isRawJson(value) && !usesLegacyRules() ? "unclonable" : "plain";
   if (Array.isArray(value))
     return prototype === Array.prototype || lostFromArray(value) === null ? "array" : "unclonable";
   // Each `types` check is a native call, so the prototype selects which to try first.
@@ -112,6 +113,9 @@ export function objectKind(value: object): ObjectKind {
   // It is a native error only in later versions of Node.js.
   return value instanceof DOMException ? "error" : "unclonable";
 }
+
+/** TypeScript's library does not declare it yet. */
+const { isRawJSON: isRawJson } = JSON as unknown as { isRawJSON(value: unknown): boolean };
 
 /** The own properties that the encoding of each extensible built-in type accounts for. */
 const STORED_PROPERTIES = {
@@ -235,6 +239,8 @@ export function describeUnclonable(value: unknown): string {
   const kind = kindOf(value);
   if (typeof value !== "object" || value === null) return kind;
   if (types.isProxy(value)) return `${kind} (pass the object that it wraps)`;
+  if (isRawJson(value)) return "a result of JSON.rawJSON (store its rawJSON text, or a bigint)";
+  if (types.isArgumentsObject(value)) return "an arguments object (copy it into an array)";
   const lost = lostAddition(value);
   if (lost !== null) return `${kind} with ${lost} (copy what you need into a plain object)`;
   const symbol = isInstance(value) && !Array.isArray(value) ? undefined : lostSymbol(value);

@@ -87,6 +87,8 @@ export function hiddenProperty(array: readonly unknown[]): string | symbol | und
 export function symbolProperty(object: object): symbol | undefined {
   const symbols = Object.getOwnPropertySymbols(object);
   if (symbols.length === 0) return undefined;
+  // It looks like a plain object, but its length and its iterator are hidden.
+  if (types.isArgumentsObject(object)) return Symbol.iterator;
   return symbols.find(
     (name) => Object.prototype.propertyIsEnumerable.call(object, name) && holdsData(object, name),
   );
@@ -111,8 +113,10 @@ function traitsOf(prototype: object): ClassTraits {
   const base = traitsOf(parent);
   const members = new Map(Object.entries(Object.getOwnPropertyDescriptors(prototype)));
   const descriptors = [...members.values()];
+  // Some built-in prototypes, such as that of a segmenter's result, have only methods.
+  const marker = members.get("constructor") ?? descriptors[0];
   const traits: ClassTraits = {
-    isNative: base.isNative || isNative(members.get("constructor")?.value),
+    isNative: base.isNative || isNative(marker?.value),
     hasPrivateFields:
       base.hasPrivateFields ||
       descriptors.some(({ get, value }) => usesPrivateField(sourceOf(get ?? value))),

@@ -36,6 +36,8 @@ export const TERMS_ALLOWED: string =
 const TOO_LARGE = new InvalidTerm("too large");
 const FIRST = { bytes: "\x01", text: "\x02", number: "\x05", array: "\x08", date: "\x09" } as const;
 const NULL = "\x0a";
+/** Negative and other bigints, and `false` and `true`. */
+const TYPES_OF_TWO_TAGS = ["\x03\x04", "\x06\x07"];
 const ASCII = /^[\x20-\x7e]*$/;
 const float = Buffer.alloc(8);
 
@@ -104,6 +106,14 @@ function isSurelyValid(term: unknown): boolean {
 export function encodeTerm(term: unknown, depth = 0): string | InvalidTerm {
   const encoded = encodeAnySize(term, depth);
   return typeof encoded === "string" && encoded.length > TERM_BYTES_MAX ? TOO_LARGE : encoded;
+}
+
+/** The bounds of all encoded terms of the type of the one that `terms` starts with. */
+export function boundsOfType(terms: string): { readonly lower: string; readonly upper: string } {
+  const first = terms.charAt(0);
+  const tags = TYPES_OF_TWO_TAGS.find((it) => it.includes(first)) ?? first;
+  const upper = String.fromCharCode(tags.charCodeAt(tags.length - 1) + 1);
+  return { lower: tags.charAt(0), upper };
 }
 
 /** Whether one of a value's encoded terms is `null`, which exempts the value from uniqueness. */

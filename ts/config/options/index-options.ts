@@ -1,13 +1,21 @@
 /** Options that select the entries of a declared index. */
 import { RaftKVError } from "../../base/errors.ts";
-import { encodeTerm, InvalidTerm, TERMS_ALLOWED, type Term } from "../../base/indexes/terms.ts";
+import {
+  boundsOfType,
+  encodeTerm,
+  hasNullTerm,
+  InvalidTerm,
+  TERMS_ALLOWED,
+  type Term,
+} from "../../base/indexes/terms.ts";
 import { invalidOption, optionError } from "../../base/validation.ts";
 import type { KeyBounds } from "../../shard/protocol/requests.ts";
 import type { CallOptions } from "./call-options.ts";
 
 /**
  * Selects the entries of an index. Each selector is an array with terms for the index's first
- * fields. All given conditions apply.
+ * fields. All given conditions apply. A range with only `start` or only `end` covers the terms of
+ * that bound's type, in the field after the `prefix`.
  */
 export interface IndexRangeOptions<Terms = readonly Term[]> extends CallOptions {
   /** Selects the entries whose first terms equal these. It may be left out, but not `undefined`. */
@@ -75,11 +83,20 @@ export function selectEntries(
   };
   const prefix = encode("prefix") ?? "";
   const within = { lower: prefix, upper: prefix + INVALID_ENTRIES.lower };
+  const [start, end] = [encode("start", prefix), encode("end", prefix)];
   const bounds = {
-    lower: encode("start", prefix) ?? within.lower,
-    upper: encode("end", prefix) ?? within.upper,
+    lower: start ?? openEnd("lower", prefix, end) ?? within.lower,
+    upper: end ?? openEnd("upper", prefix, start) ?? within.upper,
   };
   return { index: { name, terms }, within, ...bounds };
+}
+
+/** Closes a range where the type of its only bound ends, in the field after the prefix. */
+function openEnd(side: keyof KeyBounds, prefix: string, bound = prefix): string | undefined {
+  if (bound === prefix) return undefined;
+  const type = boundsOfType(bound.slice(prefix.length));
+  // Nothing of its type is below `null`, so as an end it can only mean "every other term".
+  return side === "lower" && hasNullTerm(type.lower) ? undefined : prefix + type[side];
 }
 
 /** @internal Converts the argument of `get` to a prefix. @throws `INVALID_TERM` */

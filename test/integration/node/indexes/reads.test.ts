@@ -7,6 +7,43 @@ import { openNode, QUICK } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 import { fillRanked, INDEXES, keysIn, openIndexed } from "./support.ts";
 
+it("keeps a range that is open at one end within the type of its bound", async () => {
+  const indexes = { at: ["at"], tenant: ["tenant", "at"] };
+  const store = await openStore({ kv: (await openNode(QUICK)).kv, indexes });
+  const types = [
+    [Uint8Array.of(), Uint8Array.of(255)],
+    ["", "z"],
+    [-5n, 5n],
+    [-Infinity, Infinity],
+    [false, true],
+    [[], [null]],
+    [new Date(-1), new Date(1)],
+  ] as const;
+  await store.setMany([...types.flat(), null].map((at, key) => [key, { tenant: "acme", at }]));
+  await store.set("other", { tenant: "beta", at: null });
+  const check = async (view: Pick<typeof store, "index">, name: string, prefix: string[]) => {
+    const index = view.index(name);
+    for (const [nth, [low, high]] of types.entries()) {
+      const [from, below] = [
+        { prefix, start: [...prefix, low] },
+        { prefix, end: [...prefix, high] },
+      ];
+      expect([await index.count(from), await index.count(below)]).toEqual([2, 1]);
+      expect(await keysIn(index, { ...below, reverse: true })).toEqual([2 * nth]);
+      const { entries, cursor } = await index.list({ ...from, reverse: true, limit: 1 });
+      expect(entries.map(({ key }) => key)).toEqual([2 * nth + 1]);
+      const rest = await index.list({ ...from, reverse: true, cursor });
+      expect(rest.entries.map(({ key }) => key)).toEqual([2 * nth]);
+    }
+    expect(await keysIn(index, { prefix, end: [...prefix, null] })).toEqual(range(0, 14));
+    expect(await index.count({ prefix, start: [...prefix, 5n], end: [...prefix, true] })).toBe(4);
+  };
+  await check(store, "at", []);
+  await store.snapshot((view) => check(view, "tenant", ["acme"]));
+  expect(await keysIn(store.index("at"), { start: [null] })).toEqual(["other", 14]);
+  expect(await store.index("tenant").count({ prefix: ["acme"], start: ["acme"] })).toBe(15);
+});
+
 it("selects by prefix and range, in both directions and in pages", async () => {
   const map = await openIndexed(await openNode(QUICK));
   await fillRanked(map, range(0, 250));

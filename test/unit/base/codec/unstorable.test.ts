@@ -1,11 +1,12 @@
 /** Unstorable values in the strict encoder, the lenient encoder and `checkStorable`. */
 import assert from "node:assert/strict";
 import { BlockList, SocketAddress } from "node:net";
-import { runInNewContext } from "node:vm";
+import { runInNewContext, runInThisContext } from "node:vm";
 import { test as property } from "@fast-check/vitest";
 import { describe, expect, onTestFinished, test } from "vitest";
 import {
   checkStorable,
+  copyValue,
   decodeValue,
   encodeValue,
   HAS_METHODS,
@@ -122,6 +123,24 @@ describe("the strict writer", () => {
     Reflect.set(globalThis, "Money", Money);
     onTestFinished(() => void Reflect.deleteProperty(globalThis, "Money"));
     expect(decodeValue(encodeValue(new Euro()))).toStrictEqual({ cents: 1 });
+  });
+
+  test.each([
+    ["JSON.rawJSON('1')", /given is a result of JSON.rawJSON/],
+    ["(function () { return arguments; })(1, 2)", /given is an arguments object/],
+    ["new Intl.Segmenter().segment('ab')", /given is .* with private state/],
+  ])("rejects %s, which looks like a plain object", (source, message) => {
+    for (const given of [runInThisContext(source), runInNewContext(source)]) {
+      for (const write of [encodeValue, copyValue])
+        expect(failure(() => write({ given })).message).toMatch(message);
+      // Command logs replay as they did in earlier releases.
+      expect(lenient({ given }).dropped).toEqual([]);
+    }
+  });
+
+  test("accepts a dictionary that resembles raw JSON", () => {
+    const dictionary = Object.freeze(Object.assign(Object.create(null), { rawJSON: "1" }));
+    expect(decodeValue(encodeValue(dictionary))).toEqual({ rawJSON: "1" });
   });
 
   test("encodes the next value correctly after a failure", () => {

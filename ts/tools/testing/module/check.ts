@@ -6,6 +6,7 @@ import { comparableText, copyValue, type Key, keyIdentity } from "../../../base/
 import { withLegacyRules } from "../../../base/codec/legacy-rules.ts";
 import { RaftKVError } from "../../../base/errors.ts";
 import { checkModule } from "../../../config/options/checks.ts";
+import { callChecks } from "../../../config/options/define-value.ts";
 import { ReplicaContext } from "../../../replica/machine/context.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
 import { type Alarm, type Alarms, withoutAlarm } from "../../../shard/module/alarms.ts";
@@ -56,8 +57,9 @@ const whereOf = (called: CallKind) => (called === "alarm" ? "command" : called);
  * command, and `alarm` for each alarm set. Every call runs twice with equal input and `context`.
  *
  * The check finds state kept outside the value, data that cannot be copied, malformed results and
- * forbidden mutations. It cannot prove their absence. It is synchronous, and instruments `Date`,
- * `Math.random` and similar globals while a callback runs.
+ * forbidden mutations. It cannot prove their absence, and fails if the examples do not exercise the
+ * module. It is synchronous, and instruments `Date`, `Math.random` and similar globals while a
+ * callback runs.
  *
  * @param module - The module to check.
  * @param examples - The commands, queries and keys to run it with.
@@ -99,6 +101,7 @@ class ModuleCheck {
   private readonly findings = new Findings();
   private readonly examples: ResolvedExamples;
   private readonly module: ObservedModule;
+  private readonly names: ReturnType<typeof callChecks>;
   private readonly runner: CommandRunner;
   private readonly alarmRunner: CommandRunner;
   private readonly context = new ReplicaContext(() => undefined);
@@ -107,6 +110,7 @@ class ModuleCheck {
   constructor(module: ValuePerKey, examples: ResolvedExamples) {
     this.examples = examples;
     this.module = new ObservedModule(module, this.context);
+    this.names = callChecks(module);
     this.runner = new CommandRunner(KEYSPACE, this.module);
     this.alarmRunner = new CommandRunner(KEYSPACE, alarmModule(this.module));
     for (const runner of [this.runner, this.alarmRunner]) runner.isNative = true;
@@ -114,10 +118,13 @@ class ModuleCheck {
 
   run(): ModuleReport {
     const { commands, keys, queries } = this.examples;
+    let hasQueries = false;
     for (const argument of commands) {
-      const asked = queries();
+      const isKnown = this.isKnown("commands", argument);
+      const asked = queries().filter((query) => this.isKnown("queries", query));
+      hasQueries ||= asked.length > 0;
       for (const key of keys) {
-        this.command(key, argument);
+        if (isKnown) this.command(key, argument);
         for (const query of asked) this.query(key, query);
       }
       const now = this.nextTime - STEP_MS;
@@ -127,7 +134,20 @@ class ModuleCheck {
       this.fireDueAlarms(entry, Number.POSITIVE_INFINITY);
       if (entry.ends !== 0) this.expire(entry);
     }
+    this.findings.conclude(hasQueries);
     return this.findings;
+  }
+
+  /** Reports a call that a keyspace would refuse before it reaches any of the module's functions. */
+  private isKnown(kind: "commands" | "queries", argument: unknown): boolean {
+    try {
+      this.names?.[kind].check(argument);
+      return true;
+    } catch (error) {
+      const { message } = error as RaftKVError;
+      this.findings.add({ kind: "unknown", where: "example", key: undefined, argument, message });
+      return false;
+    }
   }
 
   /** Fires the alarms due by `until`. Alarms that they set wait for the next call. */

@@ -8,8 +8,11 @@ import { inspect } from "node:util";
  * - `"unclonable"`: part of a value, argument or result does not survive copying.
  * - `"malformed"`: the result is not a tuple with a non-negative load and size.
  * - `"hook"`: the leader hook threw, returned a promise or mutated the value.
+ * - `"unknown"`: an example names a command or query that the module does not have.
+ * - `"inconclusive"`: no command succeeded, or none of the given queries was answered.
  */
-export type ModuleProblemKind = "impure" | "changed" | "unclonable" | "malformed" | "hook";
+export type ModuleProblemKind =
+  "impure" | "changed" | "unclonable" | "malformed" | "hook" | "unknown" | "inconclusive";
 
 /** A defect found by the check. */
 export interface ModuleProblem {
@@ -55,7 +58,8 @@ export class Findings implements ModuleReport {
   readonly refusals: ModuleRefusal[] = [];
   commands = 0;
   queries = 0;
-  private refusedCommands = 0;
+  private readonly refusedCalls = { command: 0, query: 0 };
+  private readonly firstRefusals: Partial<Record<ModuleRefusal["where"], ModuleRefusal>> = {};
   private readonly seen = new Set<string>();
 
   get ok(): boolean {
@@ -72,16 +76,36 @@ export class Findings implements ModuleReport {
 
   /** Records that a function threw. */
   refused(refusal: ModuleRefusal): void {
-    if (refusal.where === "command") this.refusedCommands++;
+    this.refusedCalls[refusal.where]++;
+    this.firstRefusals[refusal.where] ??= refusal;
     if (this.refusals.length < FOUND_MAX) this.refusals.push(refusal);
+  }
+
+  /** Fails a check that has found nothing because it has seen nothing. */
+  conclude(hasQueries: boolean): void {
+    if (this.ok)
+      this.requireSuccess("command", this.commands, "the commands or the keys are empty");
+    if (this.ok && hasQueries)
+      this.requireSuccess("query", this.queries, "no command left a value for the queries to read");
+  }
+
+  private requireSuccess(where: ModuleRefusal["where"], calls: number, ifNone: string): void {
+    if (calls > this.refusedCalls[where]) return;
+    const first = this.firstRefusals[where];
+    const all = pluralize(calls, where, where === "query" ? "queries" : "commands");
+    const message =
+      first === undefined
+        ? `${ifNone}. Add examples that store a value`
+        : `the module rejected all ${all}. Add an example that it accepts. First error: ${first.message}`;
+    this.add({ kind: "inconclusive", where, key: first?.key, argument: first?.argument, message });
   }
 
   toString(): string {
     const ran = `${pluralize(this.commands, "command", "commands")} and ${pluralize(this.queries, "query", "queries")}`;
-    const [first] = this.refusals;
-    if (this.ok && first !== undefined && this.refusedCommands === this.commands) {
-      const all = pluralize(this.commands, "command", "commands");
-      return `The check is inconclusive: the module rejected all ${all}. First error: ${first.message}${describeArgument(first.argument)}`;
+    const [first] = this.problems;
+    if (first?.kind === "inconclusive") {
+      const example = first.argument === undefined ? "" : describeArgument(first.argument);
+      return `The check is inconclusive: ${first.message}${example}`;
     }
     if (this.ok) return `No problems found in ${ran}.`;
     const count = pluralize(this.problems.length, "problem", "problems");
