@@ -196,6 +196,21 @@ test("an import updates a store's indexes, and stops at a taken term", async () 
   expect(await store.get("eve")).toBeUndefined();
 });
 
+test("an import stops at a value that a unique index cannot hold, and reports others", async () => {
+  const node = await openNode();
+  const indexes = { city: ["places.city"], email: { fields: ["logins.email"], unique: true } };
+  const store = await openStore({ kv: node.kv, indexes });
+  const { load } = transfersOf(node);
+  for (const logins of [[{ email: "a@" }], { email: {} }]) {
+    const refused = { code: "INVALID_TERM", index: "email" };
+    await expect(load([{ key: "eve", value: { logins } }])).rejects.toMatchObject(refused);
+  }
+  expect(await store.count()).toBe(0);
+  expect(await store.index("city").status()).toMatchObject({ invalid: 0 });
+  await load([{ key: "ada", value: { places: [{ city: "London" }] } }]);
+  expect(await store.index("city").status()).toMatchObject({ invalidKeys: ["ada"] });
+});
+
 test("a refused import deletes no key, even while a restore holds the keyspace", async () => {
   const node = await openNode();
   const indexes = { email: { fields: ["email"], unique: true } } as const;

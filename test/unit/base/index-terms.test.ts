@@ -48,7 +48,11 @@ function entriesInHost(value: unknown): string[] {
   return indexes.map((index) => {
     const reader = new TermReader(index);
     const terms = reader.encode(value);
-    expect(reader.check(value)).toEqual(terms instanceof InvalidTerm ? terms : null);
+    expect(reader.check(value)).toEqual(
+      terms instanceof InvalidTerm ? terms : reader.findObstacle(value),
+    );
+    // The status adds up both kinds of omitted keys.
+    if (terms !== undefined) expect(reader.findObstacle(value)).toBeNull();
     if (terms === undefined) return "";
     return (terms instanceof InvalidTerm ? "\xfe" : terms) + orderedKey(KEY);
   });

@@ -24,6 +24,7 @@ type Side = "saved" | "current";
  * these are written, the other entries can follow in any order.
  *
  * @throws `UNIQUE_VIOLATION` for any other rival, or if two saved keys have the same term.
+ * @throws `INVALID_TERM` for a saved value on which an index cannot be enforced.
  */
 export async function planTrades(
   sides: KeyspaceSides,
@@ -113,6 +114,7 @@ class UniqueCheck {
     const saved = new DigestSet();
     for await (const entries of this.sides.savedEntries(onRead)) {
       for (const entry of entries) {
+        this.refuseInvalidTerm(entry);
         for (const term of this.termsOf(entry)) {
           const digest = digestOf(term);
           if (!isInPart(digest)) continue;
@@ -122,6 +124,18 @@ class UniqueCheck {
       }
     }
     return saved;
+  }
+
+  private refuseInvalidTerm({ key, value }: EntryImage): void {
+    for (const reader of this.readers) {
+      const invalid = reader.check(value);
+      if (invalid === null) continue;
+      const [keyspace, index] = [this.into.name, reader.index.name];
+      const message =
+        `the unique index ${index} of keyspace ${keyspace} refuses the backup's key ${describeKey(key)}, because its field ` +
+        `${invalid.field} is ${invalid.problem}. Nothing was restored. Drop the index, or restore under another name`;
+      throw new RaftKVError("INVALID_TERM", message, { keyspace, index, outcome: "not applied" });
+    }
   }
 
   private termsOf({ value }: EntryImage): Term[] {

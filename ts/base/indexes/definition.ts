@@ -16,6 +16,8 @@ export const INDEX_FIELDS_MAX = 8;
 export const DUPLICATES_MAX = 100;
 /** The keys that it names for each. */
 export const KEYS_PER_DUPLICATE_MAX = 10;
+/** The keys that an index omits and its status names. */
+export const INVALID_KEYS_MAX = 10;
 /** Characters of a field path. */
 const FIELD_LENGTH_MAX = 255;
 const INDEX_NAME = /^[A-Za-z_][\w-]{0,63}$/;

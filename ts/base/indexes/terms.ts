@@ -21,10 +21,13 @@ export class InvalidTerm {
   readonly problem: string;
   /** The field that holds it, if it is part of a value. */
   readonly field: string | undefined;
+  /** What is allowed instead, as a sentence. */
+  readonly rule: string;
 
-  constructor(problem: string, field?: string) {
+  constructor(problem: string, field?: string, rule = TERMS_ALLOWED) {
     this.problem = problem;
     this.field = field;
+    this.rule = rule;
   }
 }
 
@@ -32,6 +35,10 @@ export class InvalidTerm {
 export const TERMS_ALLOWED: string =
   "A term is a string, a number, a bigint, a boolean, a Uint8Array, a Date, null, or an array of " +
   `these, of at most ${TERM_BYTES_MAX - 2} bytes`;
+
+/** Says where a path can lead, for error messages. */
+export const PATHS_ALLOWED: string =
+  "A path leads through plain objects only, so give each item of a collection a key of its own";
 
 const TOO_LARGE = new InvalidTerm("too large");
 const FIRST = { bytes: "\x01", text: "\x02", number: "\x05", array: "\x08", date: "\x09" } as const;
@@ -44,11 +51,14 @@ const float = Buffer.alloc(8);
 /** Reads the terms of one index from values. */
 export class TermReader {
   readonly index: IndexDefinition;
+  /** Whether a value can have an obstacle. */
+  readonly hasPaths: boolean;
   private readonly paths: readonly (readonly string[])[];
 
   constructor(index: IndexDefinition) {
     this.index = index;
     this.paths = index.fields.map((field) => field.split("."));
+    this.hasPaths = hasPaths(index);
   }
 
   /** The value's fields, unchecked, or `undefined` if it lacks one and so is not in the index. */
@@ -73,17 +83,51 @@ export class TermReader {
     return terms;
   }
 
-  /** What `encode` would reject, or `null`. Encodes nothing for the common types of terms. */
+  /** An obstacle, what `encode` would reject, or `null`. Encodes nothing for the common types of terms. */
   check(value: unknown): InvalidTerm | null {
     for (const path of this.paths) {
       const field = fieldAt(value, path);
-      if (field === undefined) return null;
+      if (field === undefined) return this.findObstacle(value);
       if (isSurelyValid(field)) continue;
       const terms = this.encode(value);
-      return terms instanceof InvalidTerm ? terms : null;
+      return terms instanceof InvalidTerm ? terms : this.findObstacle(value);
     }
     return null;
   }
+
+  /**
+   * Finds an *obstacle*: an array, a Map or another object that a path cannot enter, and without
+   * which the value might be in the index. Replicas and `encode` take such a field for missing.
+   */
+  findObstacle(value: unknown): InvalidTerm | null {
+    if (!this.hasPaths) return null;
+    let found: InvalidTerm | null = null;
+    for (const path of this.paths) {
+      if (fieldAt(value, path) !== undefined) continue;
+      const obstacle = obstacleOn(value, path);
+      if (obstacle === null) return null;
+      found ??= obstacle;
+    }
+    return found;
+  }
+}
+
+/** Whether one of an index's fields is a path into a nested object. */
+export function hasPaths({ fields }: IndexDefinition): boolean {
+  return fields.some((field) => field.includes("."));
+}
+
+/** The value itself is no obstacle, because a store keeps lists and Maps beside its records. */
+function obstacleOn(value: unknown, path: readonly string[]): InvalidTerm | null {
+  for (let length = 1; length < path.length; length++) {
+    const start = path.slice(0, length);
+    const part = fieldAt(value, start);
+    if (typeof part !== "object" || part === null) return null;
+    if (objectKind(part) === "plain") continue;
+    const problem = `inside ${start.join(".")}, which is ${kindOf(part)}`;
+    return new InvalidTerm(problem, path.join("."), PATHS_ALLOWED);
+  }
+  return null;
 }
 
 /** Follows the properties that the codec stores: the own, enumerable ones of plain objects. */

@@ -1,26 +1,29 @@
 /** Adds declared indexes to keyspaces, finds them by name, and reports on them. */
 import type { Key } from "../../base/codec/key.ts";
+import { decodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { scheduler } from "../../base/flow/scheduler.ts";
 import {
+  INVALID_KEYS_MAX,
   type IndexDefinition,
   isSameIndex,
   type StoredIndex,
 } from "../../base/indexes/definition.ts";
-import { TERMS_ALLOWED } from "../../base/indexes/terms.ts";
+import { hasPaths, PATHS_ALLOWED, TERMS_ALLOWED } from "../../base/indexes/terms.ts";
 import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
 import { changeIndexes, describeConflict, indexesOf } from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
 import { describeKey } from "../../shard/module/describe.ts";
+import type { IndexedReply } from "../../shard/protocol/requests.ts";
+import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Core } from "../core/core.ts";
-import { stillBuilding } from "./listing.ts";
+import { rangesOf, stillBuilding } from "./listing.ts";
 import type { Selections } from "./selection.ts";
 import { completeUniqueIndex, type UniqueIndexContext } from "./unique-indexes.ts";
 
 /** The feature level that declared indexes need. */
 export const INDEXES_LEVEL = 4;
-/** Keys with invalid terms that a status names. */
-const INVALID_KEYS_MAX = 10;
 
 /** A declared index and the state of its entries. */
 export interface IndexStatus extends IndexDefinition {
@@ -29,8 +32,9 @@ export interface IndexStatus extends IndexDefinition {
   /** Whether it is built and, if it is unique, has been found free of duplicates. */
   readonly isReady: boolean;
   /**
-   * The number of keys that the index omits, because a field cannot be a term. They were written
-   * before the index existed, or by a restore or import. 0 until `progress` is 1.
+   * The number of keys that the index omits, because a field cannot be a term or lies inside a
+   * collection. They were written before the index existed, or by a restore or import. 0 until
+   * `progress` is 1.
    */
   readonly invalid: number;
   /** The first ten of those keys. */
@@ -104,7 +108,8 @@ export class DeclaredIndexes {
     isOperator: boolean,
   ): Promise<void> {
     const { context } = this;
-    if (!hasAll(context.entry(name), indexes)) await context.add(name, indexes);
+    const isNew = !hasAll(context.entry(name), indexes);
+    if (isNew) await context.add(name, indexes);
     const keyspace = context.entry(name);
     if (!isOperator)
       for (const index of indexes) this.expected.set(idOf(keyspace, index.name), index);
@@ -115,7 +120,9 @@ export class DeclaredIndexes {
         DEFAULT_CALL,
       );
       const isBuilt = await context.listing.waitUntilIndexed(keyspace, index);
-      if (isBuilt) await this.warnOfInvalidKeys(keyspace, index);
+      const warning = isBuilt ? this.warnOfInvalidKeys(keyspace, index) : undefined;
+      // The search for obstacles may read every value, which must not delay each start.
+      if (isNew || !hasPaths(index)) await warning;
       if (index.stage === undefined) return;
       // The application must not start to rely on a constraint that does not hold yet.
       if (!isBuilt) throw stillBuilding(name, index);
@@ -190,6 +197,35 @@ export class DeclaredIndexes {
   }
 
   private async omitted(keyspace: KeyspaceEntry, index: StoredIndex): Promise<Omitted> {
+    const ranges = hasPaths(index) ? rangesOf(keyspace) : [];
+    const parts = await Promise.all([
+      this.withInvalidTerms(keyspace, index),
+      ...ranges.map((range) => this.withObstacles(keyspace, index, range)),
+    ]);
+    return parts.reduce(together);
+  }
+
+  /** Each reply covers at least one hash, and a range that is known to be clear takes one. */
+  private async withObstacles(
+    keyspace: KeyspaceEntry,
+    index: StoredIndex,
+    range: HashRange,
+  ): Promise<Omitted> {
+    let found = NONE_OMITTED;
+    for (let from = range.start; from < range.end;) {
+      await scheduler.yieldIfDue();
+      const read = { type: "indexed", from, scanTo: range.end, index: index.number } as const;
+      const bytes = await this.context.listing.ask(keyspace, from, read, DEFAULT_CALL);
+      const { end, obstacles = { next: end, count: 0, keys: [] } } = decodeValue(
+        bytes,
+      ) as IndexedReply;
+      found = together(found, { invalid: obstacles.count, invalidKeys: obstacles.keys as Key[] });
+      from = obstacles.next;
+    }
+    return found;
+  }
+
+  private async withInvalidTerms(keyspace: KeyspaceEntry, index: StoredIndex): Promise<Omitted> {
     const { listing, selections } = this.context;
     const selection = { ...INVALID_ENTRIES, call: DEFAULT_CALL };
     const invalid = await selections.count(keyspace, selection, index);
@@ -206,7 +242,7 @@ export class DeclaredIndexes {
     const message =
       `the index ${index.name} of keyspace ${keyspace.name} omits ${omitted.invalid} of its keys, ` +
       `such as ${describeKey(omitted.invalidKeys[0])}, because one of the fields ${index.fields.join(", ")} ` +
-      `is not a term. ${TERMS_ALLOWED}. Correct or delete these values; listIndexes names them`;
+      `is not a term or cannot be reached. ${TERMS_ALLOWED}. ${PATHS_ALLOWED}. Correct or delete these values; listIndexes names them`;
     const details = { keyspace: keyspace.name, index: index.name };
     this.context.core.emitWarning(new RaftKVError("INVALID_TERM", message, details));
   }
@@ -215,6 +251,11 @@ export class DeclaredIndexes {
 type Omitted = Pick<IndexStatus, "invalid" | "invalidKeys">;
 
 const NONE_OMITTED: Omitted = { invalid: 0, invalidKeys: Object.freeze([]) };
+
+function together(one: Omitted, other: Omitted): Omitted {
+  const invalidKeys = [...one.invalidKeys, ...other.invalidKeys].slice(0, INVALID_KEYS_MAX);
+  return { invalid: one.invalid + other.invalid, invalidKeys };
+}
 
 /** A keyspace's index of this name, if it has one. */
 export function findIndex(keyspace: KeyspaceEntry, name: string): StoredIndex | undefined {

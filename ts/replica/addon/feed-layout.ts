@@ -34,6 +34,24 @@ export function keysOfPage(page: Uint8Array): Uint8Array[] {
   return keys;
 }
 
+/** The encoded keys and values in a result of `currentRecords`. */
+export function* recordsOfPage(
+  page: Uint8Array,
+): Generator<{ hash: number; key: Uint8Array; stored: Uint8Array }> {
+  const view = new DataView(page.buffer, page.byteOffset, page.byteLength);
+  for (let at = PAGE_HEAD_BYTES; at < page.length; at = endOfItem(view, at)) {
+    const keyStart = at + HEAD_BYTES + 8;
+    const keyEnd = keyStart + view.getUint32(keyStart - 4, true);
+    const after = endOfValue(view, keyEnd);
+    const stored = page.subarray(after + 1 + VALUE_HEAD_BYTES, endOfValue(view, after));
+    yield {
+      hash: view.getUint32(at + HEAD_BYTES, true),
+      key: page.subarray(keyStart, keyEnd),
+      stored,
+    };
+  }
+}
+
 /** The hash at which the page after a result of `currentRecords` starts. */
 export function nextHashOfPage(page: Buffer): number {
   return page.readUInt32LE(PAGE_HEAD_BYTES - 4);

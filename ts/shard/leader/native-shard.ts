@@ -246,9 +246,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return this.leadership.puts.isOpen;
   }
 
-  /** Hooks, default TTLs and restores need the host to see each write. */
+  /** Hooks, default TTLs, restores and indexed paths need the host to see each write. */
   private get mayAllowPuts(): boolean {
     if (this.module.asPut === undefined || this.leaderInfo === null || !this.mayServe) return false;
+    if (this.unique.isBehind || this.unique.obstacles.readers.size > 0) return false;
     return this.currentObserver === null && this.expiry === null && this.heldSince === null;
   }
 
@@ -302,6 +303,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const checks = indexes.indexes.length === 0 ? null : new TermChecks(this.keyspace, indexes);
     for (const runner of [this.runner, this.alarmRunner]) runner.termChecks = checks;
     this.leadership.enforce(indexes);
+    this.leadership.puts.update();
     this.indexBuilder.declare(indexes);
   }
 

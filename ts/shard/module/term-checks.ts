@@ -1,6 +1,6 @@
 /** Rejects values that a declared index cannot hold. */
 import type { IndexSet } from "../../base/indexes/definition.ts";
-import { TERMS_ALLOWED, TermReader } from "../../base/indexes/terms.ts";
+import { type InvalidTerm, TermReader } from "../../base/indexes/terms.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeOwner } from "./describe.ts";
 
@@ -24,14 +24,24 @@ export class TermChecks {
   check(key: unknown, value: unknown): Refusal | null {
     for (const reader of this.readers) {
       const invalid = reader.check(value);
-      if (invalid === null) continue;
-      const message =
-        `the index ${reader.index.name} cannot hold the value for ${describeOwner(this.keyspace, key)}: ` +
-        `the field ${invalid.field} is ${invalid.problem}. ${TERMS_ALLOWED}. Convert the field, or leave it out`;
-      return new Refusal("COMMAND_FAILED", message);
+      if (invalid !== null)
+        return invalidTermRefusal(this.keyspace, reader.index.name, key, invalid);
     }
     return null;
   }
+}
+
+/** The refusal of a value that an index cannot hold. */
+export function invalidTermRefusal(
+  keyspace: string,
+  index: string,
+  key: unknown,
+  { field, problem, rule }: InvalidTerm,
+): Refusal {
+  const message =
+    `the index ${index} cannot hold the value for ${describeOwner(keyspace, key)}: ` +
+    `the field ${field} is ${problem}. ${rule}. Convert the field, or leave it out`;
+  return new Refusal("COMMAND_FAILED", message);
 }
 
 /** The name of the index if a refusal comes from `TermChecks`. */

@@ -194,7 +194,7 @@ export type ShardRead =
   | { readonly type: "keys"; readonly from: number; readonly limit: number }
   | ListRead
   | CountRead
-  | { readonly type: "indexed"; readonly from: number; readonly index?: number | undefined }
+  | IndexedRead
   | FeedRead
   | PresentRead
   | ChunkRead
@@ -336,6 +336,23 @@ export interface ListReply {
   readonly isFull: boolean;
 }
 
+/** Asks for the progress of an index. The shard must own `from`. */
+export interface IndexedRead {
+  readonly type: "indexed";
+  readonly from: number;
+  readonly index?: number | undefined;
+  /** Also asks for the `obstacles` below this hash. Leaders of 0.5.0 ignore it. */
+  readonly scanTo?: number;
+}
+
+/** The keys with a hash from the request's `from` to below `next` whose values have an obstacle. */
+export interface FoundObstacles {
+  readonly next: number;
+  readonly count: number;
+  /** The first few. */
+  readonly keys: readonly unknown[];
+}
+
 /** Answer to `indexed`, and to `list` while the index is incomplete. */
 export interface IndexedReply {
   readonly type: "indexed";
@@ -347,6 +364,7 @@ export interface IndexedReply {
   readonly isDropped?: true;
   /** For a declared index: the version of the definitions in the shard's log. */
   readonly version?: number;
+  readonly obstacles?: FoundObstacles;
 }
 
 /** A query forwarded by another node. */

@@ -52,6 +52,7 @@ import { statusImageOf } from "../shard-status.ts";
 import type { RangeCopy } from "../transfer/range-copy.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
 import { checkListRead, isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
+import { readObstacles } from "./obstacle-scan.ts";
 import { expiredAt, expiryFields, type PresentEngine, readRecords } from "./present.ts";
 import { checkSelection, readCount } from "./selection.ts";
 import type { Subscriptions } from "./subscriptions.ts";
@@ -91,7 +92,7 @@ export interface ReadShard extends HostedShard, ListedShard {
   readonly heap: Pick<CacheEvictor, "calls">;
   readonly subscriptions: Subscriptions;
   readonly transactions: { readonly locks: LockedKeys };
-  readonly unique: Pick<UniqueTerms, "marks">;
+  readonly unique: Pick<UniqueTerms, "marks" | "obstacles">;
   /** Whether the engine has closed the group. Lookups then miss, even before the runtime knows. */
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
@@ -199,7 +200,18 @@ function replyTo(shard: ReadShard, engine: Engine, read: ShardRead, waits: boole
         )
       );
     case "indexed":
-      return shard.outside(read.from) ?? readIndexed(shard, read.index);
+      if (read.scanTo === undefined)
+        return shard.outside(read.from) ?? readIndexed(shard, read.index);
+      // A transaction that was prepared before the index existed may still store any value.
+      return (
+        shard.outside(read.from) ??
+        afterLocks(
+          shard,
+          () => true,
+          waits,
+          () => readObstacles(shard, engine, read, waits),
+        )
+      );
     case "answer":
     case "value":
       return shard.outside(read.hash) ?? readOne(shard, engine, read, waits);

@@ -96,6 +96,11 @@ export class CheckedBatches {
     return unique.isAny ? unique.termsOf(value) : null;
   }
 
+  /** See `UniqueTerms.checkRestored`. */
+  checkRestored(key: unknown, value: unknown): Refusal | null {
+    return this.context.unique.checkRestored(key, value);
+  }
+
   /** Whether a batch has so many gains that its probes should not grow further. */
   isFull(key: CachedKey): boolean {
     return this.gains.size > 0 && (this.gains.get(key)?.size ?? 0) >= BATCH_GAINS_MAX;

@@ -2,6 +2,8 @@
 import { type Key, keyIdentity } from "../../../base/codec/key.ts";
 import { type IndexSet, NO_INDEXES } from "../../../base/indexes/definition.ts";
 import { hasNullTerm, TermReader } from "../../../base/indexes/terms.ts";
+import type { Refusal } from "../../../replica/machine/machine.ts";
+import { invalidTermRefusal } from "../../module/term-checks.ts";
 import type { ShardEntry } from "../../protocol/entry.ts";
 import type { LookupKey } from "../../protocol/hosted-shard.ts";
 import type { HashRange } from "../../protocol/status.ts";
@@ -15,6 +17,7 @@ import {
   type UniqueTerm,
   uniqueTerm,
 } from "../../protocol/unique-terms.ts";
+import { Obstacles } from "./obstacles.ts";
 import { type Losses, type Marks, TermMarks } from "./term-marks.ts";
 
 /** The longest that a probe waits for a rival's marks. It is then repeated. */
@@ -58,6 +61,8 @@ export class UniqueTerms {
   isAny = false;
   epoch = 0;
   readonly marks: TermMarks = new TermMarks();
+  /** Replaced with each epoch. */
+  obstacles: Obstacles = new Obstacles(NO_INDEXES);
   private readonly context: UniqueTermsContext;
   private indexes: IndexSet = NO_INDEXES;
   /** The version of the indexes in the shard's log when this node began to lead. */
@@ -105,6 +110,18 @@ export class UniqueTerms {
     this.epoch++;
     this.barrier = null;
     this.marks.clear();
+    this.obstacles = new Obstacles(this.indexes);
+  }
+
+  /** The refusal for a restored or imported value on which an index cannot be enforced, or `null`. */
+  checkRestored(key: unknown, value: unknown): Refusal | null {
+    for (const reader of this.readers.values()) {
+      const invalid = reader.check(value);
+      if (invalid !== null)
+        return invalidTermRefusal(this.keyspace, reader.index.name, key, invalid);
+    }
+    this.obstacles.admit(value);
+    return null;
   }
 
   /** A value's terms in the enforced indexes. */

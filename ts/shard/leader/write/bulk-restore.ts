@@ -33,6 +33,12 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     settled(call, new Refusal("REJECTED", MALFORMED_ENTRY));
     return true;
   }
+  for (const { key, value } of plan.taken) {
+    const refusal = checks.checkRestored(key, value);
+    if (refusal === null) continue;
+    settled(call, refusal);
+    return true;
+  }
   if (ended.size > 0) {
     for (const key of ended) queues.expire(key);
     queues.flush();
