@@ -31,7 +31,8 @@ export async function sysdump(ports: AdminPorts): Promise<Json> {
     keyspaces: directory === undefined ? [] : keyspaceViews(directory),
     shards,
     transfers: directory === undefined ? [] : transferViews(directory),
-    workflows: [...(directory?.workflows.values() ?? [])],
+    // The reason for an abort quotes an error.
+    workflows: [...(directory?.workflows.values() ?? [])].map(({ reason, ...rest }) => rest),
     details: Object.fromEntries(byName),
   });
 }

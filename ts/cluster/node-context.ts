@@ -37,10 +37,10 @@ export interface NodeContext {
   fleetCommand<C extends FleetCommand>(
     command: C,
   ): Promise<Exclude<FleetReplies[C["type"]], FleetError>>;
-  /** Writes to the application's logger and to the buffer for system dumps. */
+  /** Writes to the application's logger and to the buffer for system dumps. Must name no key. */
   log(level: LogLevel, message: string, fields?: LogFields): void;
-  /** Reports a background failure as a warning. */
+  /** Reports a background failure as a warning. `message` must name no key. */
   warn(message: string, cause: unknown): void;
-  /** Logs an error and emits it as a `warning` event. */
+  /** Logs an error and emits it as a `warning` event. Dumps get its message if it is `shareable`. */
   emitWarning(error: RaftKVError): void;
 }

@@ -11,6 +11,7 @@ import type { ManagedQueue } from "../admin/queues/ports.ts";
 import { RaftKVError } from "../base/errors.ts";
 import { pause } from "../base/flow/deadline.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
+import { redactedMessage, shareable } from "../base/redaction.ts";
 import { checkOptions } from "../base/validation.ts";
 import { asError, callError, inTurn, withOutcome } from "../calls/call.ts";
 import type { BuildMachine } from "../cluster/groups/local-groups.ts";
@@ -546,9 +547,11 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     } catch (error) {
       await server?.close();
       this.state = { name: "inactive" };
-      const message = `the node could not be reopened; activate it: ${asError(error).message}`;
+      const what = "the node could not be reopened; activate it";
+      const message = `${what}: ${asError(error).message}`;
+      const warning = new RaftKVError("NOT_ACTIVE", message, { cause: error });
       if (!signal.aborted)
-        core.emitWarning(new RaftKVError("NOT_ACTIVE", message, { cause: error }));
+        core.emitWarning(shareable(warning, `${what}: ${redactedMessage(error)}`));
     }
   }
 

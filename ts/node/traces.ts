@@ -3,9 +3,10 @@
  * transactions included, and `raft-kv:query` for those that only read. A call publishes `start` and `end` synchronously, then `error` (on failure), `asyncStart` and `asyncEnd`
  * when it settles. Without subscribers, the only cost is checking for them.
  */
+
 import { tracingChannel } from "node:diagnostics_channel";
 import { RaftKVError } from "../base/errors.ts";
-import { redactError } from "../config/logging/redaction.ts";
+import { redactError } from "../base/redaction.ts";
 
 /** The message published for a call. All five channels receive the same object. */
 export interface CallTrace {
@@ -26,8 +27,8 @@ export interface CallTrace {
   /** Set when the call settles: "ok", or the error's `outcome`. */
   outcome?: "ok" | "not applied" | "unknown";
   /**
-   * The `RaftKVError` of a failed call. Without `traceArguments`, its message omits keys, values
-   * and module errors.
+   * The `RaftKVError` of a failed call. Without `traceArguments`, it is a copy with the code and
+   * the place, but without keys, values or exceptions of the application.
    */
   error?: unknown;
 }

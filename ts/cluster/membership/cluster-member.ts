@@ -4,6 +4,7 @@ import { hostname } from "node:os";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { ADDRESS_LENGTH_MAX } from "../../base/limits.ts";
+import { shareable } from "../../base/redaction.ts";
 import { VERSION } from "../../base/version.ts";
 import { withOutcome } from "../../calls/call.ts";
 import type { Caller, NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
@@ -118,7 +119,7 @@ export class ClusterMember {
       address: () => this.address,
       stays: () => this.isInFleet && !this.isLeaving,
       refused: (error) => {
-        if (this.joined && !isDataDirRejected(this.refusal)) core.emitWarning(error);
+        if (this.joined && !isDataDirRejected(this.refusal)) core.emitWarning(shareable(error));
         this.refusal = error;
       },
     });
@@ -186,7 +187,7 @@ export class ClusterMember {
     for (const warning of peerPortWarnings(settings)) this.core.log("warn", warning);
     if (listen !== undefined) {
       const warn = (message: string) =>
-        this.core.emitWarning(new RaftKVError("INVALID_OPTION", message));
+        this.core.emitWarning(shareable(new RaftKVError("INVALID_OPTION", message)));
       this.unwatch = watchCertificate(settings, warn);
       this.address = await engine.listen({
         listen,
@@ -230,7 +231,9 @@ export class ClusterMember {
       return;
     }
     const message = "the cluster removed this node while it was unreachable; rejoining";
-    this.core.emitWarning(new RaftKVError("TIMEOUT", message, { node: this.core.nodeName }));
+    this.core.emitWarning(
+      shareable(new RaftKVError("TIMEOUT", message, { node: this.core.nodeName })),
+    );
     this.rejoinInBackground();
   }
 
@@ -414,7 +417,7 @@ export class ClusterMember {
       },
       elapsed: () => performance.now(),
       say: (level, message) => core.log(level, message),
-      warn: (message) => core.emitWarning(new RaftKVError("INVALID_OPTION", message)),
+      warn: (message) => core.emitWarning(shareable(new RaftKVError("INVALID_OPTION", message))),
       checkOpen: () => {
         core.checkOpen();
         if (isDataDirRejected(this.refusal)) throw this.refusal;

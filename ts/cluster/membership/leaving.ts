@@ -2,6 +2,7 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
+import { shareable } from "../../base/redaction.ts";
 import { afterEffect } from "../../calls/call.ts";
 import type { NodeContext } from "../node-context.ts";
 import { type FleetGroup, isLearner, isNativeGroup } from "../placement/group.ts";
@@ -232,7 +233,7 @@ export class Departure {
     core.log("warn", message);
     if (this.reportedObstacle === obstacle) return;
     this.reportedObstacle = obstacle;
-    core.events.emit("warning", new RaftKVError("TIMEOUT", message));
+    core.events.emit("warning", shareable(new RaftKVError("TIMEOUT", message)));
   }
 
   /** Unreachable members block moves, and the directory needs a node that has opened it. */

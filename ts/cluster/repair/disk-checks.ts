@@ -1,8 +1,10 @@
 /** Background checks of the data directory. */
+
 import { statSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
+import { shareable } from "../../base/redaction.ts";
 import type { NodeContext } from "../node-context.ts";
 
 /** Interval between scrubs, as a multiple of `replicaCheckInterval`. */
@@ -69,7 +71,7 @@ export class DiskChecks {
       );
       const shouldWarn = isGone && this.problems.length === 0 && this.core.isOpen;
       this.problems = isGone ? [message] : [];
-      if (shouldWarn) this.core.emitWarning(new RaftKVError("DATA_CORRUPTED", message));
+      if (shouldWarn) this.core.emitWarning(shareable(new RaftKVError("DATA_CORRUPTED", message)));
     }
   }
 

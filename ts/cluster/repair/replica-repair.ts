@@ -2,6 +2,7 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { COMPARISON_COMMAND_MS } from "../../base/limits.ts";
+import { shareable } from "../../base/redaction.ts";
 import { OWN_CALL } from "../../calls/call.ts";
 import type { CommandSender } from "../../calls/write/commands.ts";
 import { FOR_HOSTS, groupRoute } from "../../calls/write/requests.ts";
@@ -107,7 +108,7 @@ export class ReplicaRepair {
       const message =
         `data of ${replica.name} on this node's disk is damaged. The replica is out of service until it ` +
         "is rebuilt from another node; `npx raft-kv status` shows whether a healthy replica exists";
-      core.emitWarning(new RaftKVError("DATA_CORRUPTED", message));
+      core.emitWarning(shareable(new RaftKVError("DATA_CORRUPTED", message)));
     }
     this.rebuilder.begin(replica, difference);
   }
@@ -161,7 +162,7 @@ export class ReplicaRepair {
     const message =
       `the replica of ${name} on this node differs from its leader's, and too few voters are reachable ` +
       "to decide which is correct. Neither is rebuilt: bring the group's other nodes back";
-    this.core.emitWarning(new RaftKVError("DATA_CORRUPTED", message, { group: name }));
+    this.core.emitWarning(shareable(new RaftKVError("DATA_CORRUPTED", message, { group: name })));
   }
 
   private async quarantine(group: number, difference: Difference): Promise<void> {

@@ -1,7 +1,9 @@
 /** The events that a node emits to the application. */
+
 import { type Channel, channel } from "node:diagnostics_channel";
 import { EventEmitter } from "node:events";
 import type { RaftKVError } from "../../base/errors.ts";
+import { redactError } from "../../base/redaction.ts";
 
 /** A completed shard split or merge. */
 export interface ShardMove {
@@ -61,7 +63,7 @@ export interface RaftKVEvents {
   warning: [RaftKVError];
 }
 
-/** Every node in the process also publishes its events on `node:diagnostics_channel`. */
+/** Every node in the process also publishes its events on `node:diagnostics_channel`, redacted. */
 const CHANNELS: Readonly<Record<keyof RaftKVEvents, Channel>> = {
   split: channel("raft-kv:split"),
   merge: channel("raft-kv:merge"),
@@ -89,7 +91,9 @@ export class RaftKVEventEmitter extends EventEmitter<RaftKVEvents> {
     // Skip built-in events such as "newListener".
     if (Object.hasOwn(CHANNELS, name)) {
       this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
-      CHANNELS[name].publish(args[0]);
+      const [event] = args;
+      const channel = CHANNELS[name];
+      if (channel.hasSubscribers) channel.publish(name === "warning" ? redactError(event) : event);
     }
     let called = false;
     for (const listener of this.rawListeners(name)) {

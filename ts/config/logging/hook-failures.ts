@@ -1,9 +1,10 @@
 /** Reports errors in application hooks as warnings. They never fail a call. */
+
 import { type ErrorDetails, RaftKVError } from "../../base/errors.ts";
+import { redactedMessage } from "../../base/redaction.ts";
 import { describeThrown, ignoreRejection } from "../../shard/module/describe.ts";
 import type { RaftKVEventEmitter } from "./events.ts";
 import type { NodeLog } from "./node-log.ts";
-import { redactedMessage } from "./redaction.ts";
 
 /** The destinations of a warning. */
 interface WarningSinks {

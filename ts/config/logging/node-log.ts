@@ -2,7 +2,6 @@
 import { isPromise } from "node:util/types";
 import { escapeControls } from "../../base/escape.ts";
 import type { LogFields } from "../../replica/host/engine-log.ts";
-import { describeThrown } from "../../shard/module/describe.ts";
 import { LOG_LEVELS, type Logger, type LogLevel } from "../options/logger.ts";
 import { LogRateLimiter } from "./rate-limit.ts";
 import { RecentLog } from "./recent-log.ts";
@@ -71,18 +70,15 @@ export class NodeLog {
     this.recent.add(level, redacted === message ? text : formatMessage(redacted, fields));
     const { logger } = this;
     if (logger === null) return;
-    const failed = (error: unknown) =>
-      this.recent.add(
-        "warn",
-        escapeControls(`the application's logger threw: ${describeThrown(error)}`),
-      );
+    // Its exception may quote the message.
+    const failed = () => this.recent.add("warn", "the application's logger threw");
     try {
       const given: unknown = isPino(logger)
         ? logger[level](fields, escapeControls(message))
         : logger[level](text);
       if (isPromise(given)) given.catch(failed);
-    } catch (error) {
-      failed(error);
+    } catch {
+      failed();
     }
   }
 }

@@ -148,7 +148,7 @@ export interface NodeOptions {
   /** The lowest level passed to `logger`. Default "info". `RAFT_KV_LOG_LEVEL` */
   readonly logLevel?: LogLevel | undefined;
   /**
-   * Includes keys, arguments and module errors in `node:diagnostics_channel` traces. Default false,
+   * Includes keys, arguments and full errors in `node:diagnostics_channel` traces. Default false,
    * because they may be sensitive.
    */
   readonly traceArguments?: boolean | undefined;

@@ -4,6 +4,7 @@ import { type ErrorCode, isMemberUnavailable, RaftKVError } from "../../base/err
 import { Backoff } from "../../base/flow/backoff.ts";
 import { Deadline, ENDED, withinDeadline } from "../../base/flow/deadline.ts";
 import { retryUntil } from "../../base/flow/retry.ts";
+import { shareable } from "../../base/redaction.ts";
 import { asError, type CallSettings } from "../../calls/call.ts";
 import type { AddressReply, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { forEachSeed } from "../../cluster/membership/joining.ts";
@@ -159,7 +160,7 @@ export class RouteClient implements MetadataSource {
     const message =
       "this client's cluster is gone, and its seeds now belong to another, as after a rebuild. " +
       `Close the client and call connect() again (${cause.message})`;
-    this.mismatch = new RaftKVError("CLUSTER_MISMATCH", message, { cause });
+    this.mismatch = shareable(new RaftKVError("CLUSTER_MISMATCH", message, { cause }));
     core.emitWarning(this.mismatch);
     core.client.leaderAppeared();
     return this.mismatch;

@@ -14,6 +14,7 @@ import type { CallReporter } from "../../admin/traffic/reporter.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
+import { redactedMessage, shareable } from "../../base/redaction.ts";
 import {
   afterEffect,
   type CallSettings,
@@ -72,7 +73,6 @@ import {
 } from "../../config/logging/engine-names.ts";
 import type { RaftKVEventEmitter } from "../../config/logging/events.ts";
 import { consoleLogger, NodeLog } from "../../config/logging/node-log.ts";
-import { redactedMessage } from "../../config/logging/redaction.ts";
 import type { LogLevel } from "../../config/options/logger.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
 import type { EngineOpener, NativeEngine } from "../../replica/addon/engine.ts";
@@ -501,12 +501,17 @@ export class Core implements NodeContext, HostListener {
 
   /**
    * Reports a background failure, with `shown` as the displayed reason. Does nothing during engine
-   * shutdown, when failures are expected.
+   * shutdown, when failures are expected. `message` goes into system dumps, so it must name no key.
    */
   warn(message: string, cause: unknown, shown: unknown = cause): void {
     if (this.engine.isEnding) return;
-    const reason = resolveNamesInText(messageOf(shown), this.names);
-    this.emitWarning(toWarning(`${message}: ${reason}`, cause, this.storageFailure === undefined));
+    const withReason = (reason: string) => `${message}: ${resolveNamesInText(reason, this.names)}`;
+    const warning = toWarning(
+      withReason(messageOf(shown)),
+      cause,
+      this.storageFailure === undefined,
+    );
+    this.emitWarning(shareable(warning, withReason(redactedMessage(cause))));
   }
 
   /** Logs an error and emits it as a `warning` event. */
@@ -599,13 +604,12 @@ export class Core implements NodeContext, HostListener {
   streamRefused(node: number, reason: number, message: string): void {
     this.log("warn", message);
     if (reason === STREAM_REFUSAL.tls) {
-      this.events.emit("warning", new RaftKVError("INVALID_OPTION", message));
+      this.events.emit("warning", shareable(new RaftKVError("INVALID_OPTION", message)));
     }
     if (reason === STREAM_REFUSAL.otherCluster) this.clusterConflict.record(message);
     if (!isClusterMismatch(reason)) return;
-    const error = new RaftKVError("CLUSTER_MISMATCH", message, {
-      cause: causeOfRefusal(reason, node),
-    });
+    const cause = causeOfRefusal(reason, node);
+    const error = shareable(new RaftKVError("CLUSTER_MISMATCH", message, { cause }));
     this.events.emit("warning", error);
     this.cluster.refused(error);
   }
@@ -665,15 +669,22 @@ export class Core implements NodeContext, HostListener {
   storageFailed(kind: number, message: string): void {
     const code = codeOfStorageFailure(kind);
     const cause = code === "CLUSTER_MISMATCH" ? RUNS_ELSEWHERE : undefined;
-    this.storageFailure = new RaftKVError(code, message, { cause });
+    this.storageFailure = shareable(new RaftKVError(code, message, { cause }));
     this.log("error", message);
     this.events.emit("warning", this.storageFailure);
     this.cluster.storageFailed(this.storageFailure);
     if (code === "STORAGE_FULL") this.fullCallback?.();
   }
 
+  snapshotThrew(replica: Replica, error: unknown): void {
+    this.warn(`the state of group ${replica.name} could not be encoded`, error);
+  }
+
   snapshotsFail(name: string, kind: number, message: string): void {
-    this.events.emit("warning", snapshotWarning(name, codeOfStorageFailure(kind), message));
+    this.events.emit(
+      "warning",
+      shareable(snapshotWarning(name, codeOfStorageFailure(kind), message)),
+    );
   }
 
   logged(level: number, message: string, fields: LogFields = {}): void {

@@ -417,7 +417,9 @@ export class KeyspaceService extends KeyspaceAccess {
   private reportEvent(event: WorkflowEvent): void {
     const { events } = this.core;
     if (event.type === "warning") {
-      this.core.warn(`keyspace ${event.keyspace}`, event.cause, event.message);
+      // Only the part after the colon quotes an error.
+      const [what, ...reason] = event.message.split(": ");
+      this.core.warn(`keyspace ${event.keyspace}: ${what}`, event.cause, reason.join(": "));
       return;
     }
     if (event.type === "copying") {

@@ -6,6 +6,7 @@ import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import type { StoredIndex } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX, HASH_END, LIST_BYTES_MAX } from "../../base/limits.ts";
+import { shareable } from "../../base/redaction.ts";
 import { type CallSettings, OWN_CALL, queryError, totalTimeoutMs } from "../../calls/call.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { type ListEntry, type ListPlan, resumedAt } from "../../config/options/list-options.ts";
@@ -241,7 +242,7 @@ export class Listing {
       if (progress > before) deadline.renew();
       before = progress;
       if (counts.includes(null) || deadline.isOver()) {
-        this.core.emitWarning(stillBuilding(keyspace.name, index));
+        this.core.emitWarning(shareable(stillBuilding(keyspace.name, index)));
         return false;
       }
       await pause(pollDelayMs(INDEX_POLL_MS, since));

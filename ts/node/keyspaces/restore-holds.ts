@@ -2,6 +2,7 @@
 
 import { describeHolds } from "../../admin/diagnostics/restores.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { shareable } from "../../base/redaction.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
 import type { Core } from "../core/core.ts";
 
@@ -38,7 +39,7 @@ export class RestoreHolds {
       this.timer = undefined;
       if (!core.isOpen) return;
       for (const problem of describeHolds(local.directory, holds))
-        core.emitWarning(new RaftKVError("SHARD_BUSY", problem));
+        core.emitWarning(shareable(new RaftKVError("SHARD_BUSY", problem)));
       this.watch();
     }, WARNING_INTERVAL_MS).unref();
   }

@@ -9,6 +9,7 @@ import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { repeatUntil } from "../../base/flow/retry.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
+import { shareable } from "../../base/redaction.ts";
 import { callError, conversionError, OWN_CALL } from "../../calls/call.ts";
 import { ReadAttempts } from "../../calls/read/remote-reads.ts";
 import {
@@ -75,7 +76,7 @@ export async function waitUntilServing(
       unresponsive.every(({ group }) => isLost(groupById(core.fleet, group)));
     if (areLost || deadline.isOver()) {
       if (unresponsive.length < entry.shards.length)
-        return core.emitWarning(leaderlessWarning(entry, unresponsive));
+        return core.emitWarning(shareable(leaderlessWarning(entry, unresponsive)));
       throw noLeaderError(core, entry.name);
     }
     // Poll less often with many shards, so as not to slow their startup.
@@ -105,7 +106,7 @@ async function waitUntilConverted(
     return false;
   };
   if (await repeatUntil(deadline, () => pollDelayMs(POLL_MS, since), isConverted)) return;
-  core.emitWarning(conversionError({ keyspace: current().name }));
+  core.emitWarning(shareable(conversionError({ keyspace: current().name })));
 }
 
 function noLeaderError({ fleet, nodeId }: Core, keyspace: string): RaftKVError {

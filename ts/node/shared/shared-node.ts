@@ -5,6 +5,7 @@ import { type AddressInfo, createServer } from "node:net";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { repeatUntil } from "../../base/flow/retry.ts";
+import { redactedMessage, shareable } from "../../base/redaction.ts";
 import { asError, callError } from "../../calls/call.ts";
 import { peerTlsConfig } from "../../cluster/membership/peer-security.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
@@ -185,8 +186,9 @@ export class SharedNode implements SharedMember {
 
   private warnOfTakeover(cause: unknown): void {
     const code = cause instanceof RaftKVError ? cause.code : "INTERNAL";
-    const message = `could not take over ${this.settings.dataDir}: ${asError(cause).message}`;
-    this.client.core.emitWarning(new RaftKVError(code, message, { cause }));
+    const what = `could not take over ${this.settings.dataDir}`;
+    const warning = new RaftKVError(code, `${what}: ${asError(cause).message}`, { cause });
+    this.client.core.emitWarning(shareable(warning, `${what}: ${redactedMessage(cause)}`));
   }
 
   private isLockReserved(): boolean {

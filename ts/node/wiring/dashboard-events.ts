@@ -1,11 +1,12 @@
 /** Turns the node's events, and the changes that it sees in the cluster, into dashboard events. */
+
 import type { EventReport } from "../../admin/dashboard/event-log.ts";
 import { shortName } from "../../admin/format.ts";
+import { redactedMessage } from "../../base/redaction.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { FLEET_GROUP, type FleetNode } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
 import type { RaftKVEventEmitter, RaftKVEvents } from "../../config/logging/events.ts";
-import { redactedMessage } from "../../config/logging/redaction.ts";
 import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 

@@ -1,4 +1,5 @@
 /** Connects the scheduler of restore points to a member and its destination. */
+
 import { hasGroupState } from "../../admin/backup/groups.ts";
 import type { PointSchedulerPorts } from "../../admin/backup/point-scheduler.ts";
 import { ClusterSource } from "../../admin/backup/source.ts";
@@ -9,6 +10,7 @@ import { openStorage } from "../../admin/backup-file/storage/open.ts";
 import type { BackupStorage } from "../../admin/backup-file/storage/storage.ts";
 import { isRestoring } from "../../admin/diagnostics/restores.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
+import { shareable } from "../../base/redaction.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { RESTORE_POINTS_LEVEL } from "../../cluster/placement/restore-points.ts";
@@ -58,7 +60,7 @@ export function restorePointPorts(
         writePoint(new ClusterSource(admin, signal), it, {
           signal,
           beforeCommit,
-          onDamage: (warning) => core.emitWarning(warning),
+          onDamage: (warning) => core.emitWarning(shareable(warning)),
         }),
       ),
     async expire(signal) {
@@ -66,7 +68,8 @@ export function restorePointPorts(
       const clusterId = core.fleet.clusterId as string;
       await withStorage((it) => expirePoints(it, { clusterId, ...retention, signal }));
     },
-    warn: (error) => core.emitWarning(error),
+    // Restore points copy keys and values without decoding them, and run no application code.
+    warn: (error) => core.emitWarning(shareable(error)),
     info: (message) => core.log("info", message),
   };
 }

@@ -8,6 +8,7 @@ import {
   RaftKVError,
 } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
+import { shareable } from "../../base/redaction.ts";
 
 /** Calls the addon and converts any error. */
 export function callNative<T>(call: () => T): T {
@@ -75,7 +76,10 @@ export function fromNativeError(error: unknown): RaftKVError {
   if (code === "OVERLOADED")
     return overloaded(budgetOf(String(message)), `${message}; retry later`, { cause: error });
   const [publicCode, outcome] = mapCode(String(code));
-  return new RaftKVError(publicCode, String(message), { cause: error, outcome });
+  const converted = new RaftKVError(publicCode, String(message), { cause: error, outcome });
+  // The engine quotes no keys, but N-API quotes an argument that it cannot convert.
+  const mayQuote = publicCode === "INVALID_ARGUMENT" || publicCode === "INTERNAL";
+  return mayQuote ? converted : shareable(converted);
 }
 
 /** The engine has one error code for its three limits; only the message tells them apart. */

@@ -78,7 +78,7 @@ export class Host {
     this.listener = listener;
     this.unbound = new UnboundReplicas(engine);
     this.leases = new Leases(engine);
-    this.snapshots = new Snapshots(engine);
+    this.snapshots = new Snapshots(engine, listener);
     this.readIndex = new ReadIndexRounds(engine);
     this.fallbackResults = new ForwardedResults(engine, new Sessions(), this.waitingTickets);
     this.checks = new ConsistencyChecks(self.node, (replica, difference) => {

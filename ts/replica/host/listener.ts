@@ -23,6 +23,8 @@ export interface NodeListener {
    * have recovered. `kind` is a `STORAGE_FAILURE`.
    */
   snapshotsFail?(name: string, kind: number, message: string): void;
+  /** A machine threw while it encoded its state for a snapshot. */
+  snapshotThrew?(replica: Replica, error: unknown): void;
   /** A log message, with the engine's numeric log level. */
   logged(level: number, message: string, fields?: LogFields): void;
 }

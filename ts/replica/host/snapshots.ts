@@ -3,8 +3,10 @@
 import { messageOf } from "../../base/errors.ts";
 import { type Slice, scheduler } from "../../base/flow/scheduler.ts";
 import { SNAPSHOT_PIECE_BYTES_MAX } from "../../base/limits.ts";
+import { redactedMessage } from "../../base/redaction.ts";
 import type { NativeEngine } from "../addon/engine.ts";
 import type { SnapshotWriter } from "../machine/machine.ts";
+import type { NodeListener } from "./listener.ts";
 import type { Replica } from "./replica.ts";
 
 /** The retry delay when the engine's write queue is full. */
@@ -21,11 +23,13 @@ export class Snapshots {
   /** Groups whose last snapshot the engine could not store, and why. */
   readonly failing = new Map<number, { readonly name: string; readonly message: string }>();
   private readonly engine: NativeEngine;
+  private readonly listener: Pick<NodeListener, "snapshotThrew">;
   private readonly tasks: Task[] = [];
   private isPaused = false;
 
-  constructor(engine: NativeEngine) {
+  constructor(engine: NativeEngine, listener: Pick<NodeListener, "snapshotThrew">) {
     this.engine = engine;
+    this.listener = listener;
   }
 
   /** Summarizes the failing snapshots in at most one message. */
@@ -45,7 +49,7 @@ export class Snapshots {
       this.tasks.push({ replica, number, writer: replica.copy() });
       this.schedule();
     } catch (error) {
-      this.engine.failSnapshot(replica.group, number, messageOf(error));
+      this.threw(replica, number, error);
     }
   }
 
@@ -70,6 +74,13 @@ export class Snapshots {
     this.tasks.length = 0;
   }
 
+  /** The engine repeats the reason in its log and in `status`, so it gets no application data. */
+  private threw(replica: Replica, number: number, error: unknown): void {
+    const reason = redactedMessage(error);
+    this.engine.failSnapshot(replica.group, number, reason);
+    if (reason !== messageOf(error)) this.listener.snapshotThrew?.(replica, error);
+  }
+
   private schedule(): void {
     if (!this.isPaused) scheduler.schedule("background", this);
   }
@@ -84,7 +95,7 @@ export class Snapshots {
       this.isPaused = status === "busy";
     } catch (error) {
       this.cancel(task.replica);
-      this.engine.failSnapshot(task.replica.group, task.number, messageOf(error));
+      this.threw(task.replica, task.number, error);
     }
     if (!this.isPaused) return this.tasks.length > 0;
     setTimeout(() => {
