@@ -5,7 +5,7 @@
  * npm run test:chaos -- [--seconds N] [--seed N] [--nodes N] [--rounds N]
  *                       [--faults "kill,leave"] [--against FOLDER]
  *                       [--local-reads | --client-reads | --transactions | --queue | --indexes |
- *                        --restore-points | --disasters]
+ *                        --restore-points | --shop | --disasters]
  * ```
  *
  * With `--against`, processes start on an earlier checkout's build and are upgraded one by one.
@@ -15,6 +15,7 @@
  * With `--queue`, workers run behind a backlog while transactions add jobs.
  * With `--indexes`, keys race for unique terms, and every index is compared with a scan.
  * With `--restore-points`, random points of a transfer load are restored. It needs `minio`.
+ * With `--shop`, a shop uses all features together, and faults begin while the cluster is founded.
  * With `--disasters`, clusters instead lose their majority permanently and are recovered.
  */
 import { resolve } from "node:path";
@@ -35,6 +36,7 @@ const { values } = parseArgs({
     queue: { type: "boolean" },
     indexes: { type: "boolean" },
     "restore-points": { type: "boolean" },
+    shop: { type: "boolean" },
     disasters: { type: "boolean" },
     rounds: { type: "string", default: "1" },
   },
@@ -48,6 +50,7 @@ await script(async () => {
     "queue",
     "indexes",
     "restore-points",
+    "shop",
   ];
   const unused = ["seconds", "nodes", "faults", "against", ...loads].find((name) => name in values);
   if (values.disasters && unused !== undefined)
@@ -81,6 +84,7 @@ function chaos(seed) {
 function testName() {
   if (values.disasters) return "disasters";
   if (values.transactions) return "transactions.long";
+  if (values.shop) return "shop";
   if (values.queue) return "queue.long";
   if (values.indexes) return "indexes.long";
   if (values["restore-points"]) return "restore-points.long";

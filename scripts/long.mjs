@@ -56,6 +56,7 @@ const RUNS = [
     "chaos with restore points",
     () => node("chaos.mjs", "--restore-points", "--seed", seed, "--rounds", rounds),
   ],
+  ["chaos with a shop", () => node("chaos.mjs", "--shop", "--seed", seed, "--rounds", rounds)],
   ["rolling upgrades", () => node("test-upgrade.mjs", "--seed", seed, "--rounds", upgrades)],
   ["short-lived instances", () => churnInstances()],
   ["other platforms", () => node("platforms.mjs")],

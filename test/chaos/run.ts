@@ -11,6 +11,7 @@ import {
   waitForReplication,
 } from "../integration/process/support/cluster.ts";
 import { churn } from "./churn.ts";
+import { foundUnderFault } from "./founding.ts";
 import { failMinority, OUTAGE_MS_MAX } from "./minority.ts";
 import {
   type ActiveFault,
@@ -23,6 +24,8 @@ import {
 } from "./nemesis.ts";
 import { checkProgress } from "./progress.ts";
 import { PointDestination } from "./restore-points.ts";
+import { shopPolicies } from "./shop/shop.ts";
+import { ShopSupervisor } from "./shop/supervisor.ts";
 import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
 import { checkQueueHistory, queueFile, readQueueHistory } from "./support/queue-histories.ts";
@@ -53,6 +56,8 @@ export interface Settings {
   readonly indexes?: boolean;
   /** Adds transfers and restore points in this kind of destination, and finishes the round. */
   readonly restorePoints?: "directory" | "s3";
+  /** Adds the shop, injects a fault while the cluster is founded, and finishes the round. */
+  readonly shop?: boolean;
   say(line: string): void;
 }
 
@@ -128,6 +133,8 @@ class Run implements ChaosCluster {
   instance: ChaosNode | undefined;
   private readonly settings: Settings;
   private readonly points: PointDestination | undefined;
+  private readonly shop: ShopSupervisor | undefined;
+  private isFounding = false;
   private isSplitting = false;
   /** If replicas moved, several of them may have served one node's stale queries. */
   private haveReplicasMoved = false;
@@ -151,22 +158,23 @@ class Run implements ChaosCluster {
       const options = { seeds, ...OPTIONS, backup: points.option, workflowLockPeriod: 5_000 };
       return new ChaosNode(at, zone, { ...nodeEnv, environment }, options);
     });
+    this.shop = settings.shop ? new ShopSupervisor(this.nodes, testbed.directory) : undefined;
   }
 
-  /** A node without replicas holds no read lease. */
+  /** A node without replicas holds no read lease, and starts after the others. */
   get victims(): readonly ChaosNode[] {
-    return this.settings.localReads ? this.serving() : this.nodes;
+    return this.settings.localReads || this.isFounding ? this.serving() : this.nodes;
   }
 
   async all(): Promise<readonly string[]> {
-    await Promise.all(this.serving().map((node) => node.activate()));
-    for (const node of this.nodes) await this.begin(node);
+    await (this.shop === undefined ? this.start() : this.startUnderFault(this.shop));
     await waitForReplication(this.nodes, this.settings.nodes);
     this.settings.say(`${this.nodes.length} nodes are up`);
     await this.injectFaults();
     await this.waitForLocalReads();
+    const ofShop = (await this.shop?.finish(this.settings.say)) ?? [];
     const unread = await this.quiesce();
-    const wrong = [...this.nodes.flatMap(({ faults }) => faults), ...this.longOutages()];
+    const wrong = [...ofShop, ...this.nodes.flatMap(({ faults }) => faults), ...this.longOutages()];
     if (this.settings.localReads && !this.totalReads().byEngine)
       wrong.push("no forwarded read was answered by a leader's engine");
     if (this.settings.transactions) wrong.push(...(await this.finishTransactions()));
@@ -176,6 +184,22 @@ class Run implements ChaosCluster {
       wrong.push(...(await this.points.checkAll(this.random, this.settings.say)));
     }
     return [...unread, ...wrong, ...this.checkRecorded()];
+  }
+
+  private async start(): Promise<void> {
+    await Promise.all(this.serving().map((node) => node.activate()));
+    for (const node of this.nodes) await this.begin(node);
+  }
+
+  private async startUnderFault(shop: ShopSupervisor): Promise<void> {
+    this.isFounding = true;
+    this.haveReplicasMoved = true;
+    const hasAcknowledged = () => shop.acknowledged() > 0;
+    const what = await foundUnderFault({ cluster: this, members: this.serving(), hasAcknowledged });
+    this.isFounding = false;
+    this.settings.say(`at the founding: ${what}`);
+    for (const node of this.nodes) if (!node.isRunning) await this.restart(node);
+    await this.checkRecovery(what);
   }
 
   async restart(node: ChaosNode): Promise<void> {
@@ -216,9 +240,10 @@ class Run implements ChaosCluster {
   async setSplitting(isSplitting: boolean): Promise<void> {
     this.isSplitting = isSplitting;
     const [policy] = this.policies();
+    const policies = [policy!, ...Object.entries(this.shop ? shopPolicies(isSplitting) : {})];
     const calls = this.nodes
       .filter(({ isRunning }) => isRunning)
-      .map((node) => node.call("kv.setKeyspacePolicy", ...(policy as [string, unknown])));
+      .map((node) => Promise.all(policies.map((it) => node.call("kv.setKeyspacePolicy", ...it))));
     // One success is enough, and a paused node does not respond.
     await withTimeout(Promise.any(calls).catch(() => undefined));
   }
@@ -264,16 +289,17 @@ class Run implements ChaosCluster {
   }
 
   private async work(node: ChaosNode): Promise<void> {
-    const { nodes, localReads, transactions, queue, indexes } = this.settings;
+    const { nodes, localReads, transactions, queue, indexes, shop } = this.settings;
     const isServing = node.index < nodes;
     const reads = isServing ? READ_HEAVY_WORK : FORWARDING_WORK;
-    const isLight = transactions || queue || indexes || this.points !== undefined;
+    const isLight = transactions || queue || indexes || shop || this.points !== undefined;
     const mix = { ...(localReads && reads), ...(isLight && LIGHT_WORK) };
     await node.call("work", { ...WORK, ...mix, callOptions: CALL_OPTIONS });
     if (transactions) await node.call("transact", this.transactionFiles()[node.index], !isServing);
     if (this.points) await node.call("transfer", this.transactionFiles()[node.index]);
     if (queue && isServing) await node.call("useQueue", this.queueFiles()[node.index]);
     if (indexes) await node.call("useIndexes", !isServing);
+    await this.shop?.start(node, isServing ? "member" : "client");
   }
 
   private queueFiles(): string[] {
@@ -362,8 +388,8 @@ class Run implements ChaosCluster {
     });
     const start = performance.now();
     const progress = () => (performance.now() - start) / (seconds * 1000);
-    const { queue, indexes, restorePoints } = this.settings;
-    const finishesRound = this.hasLocalReads || queue || indexes || restorePoints;
+    const { queue, indexes, restorePoints, shop } = this.settings;
+    const finishesRound = this.hasLocalReads || queue || indexes || restorePoints || shop;
     let left: Fault[] = [];
     let isUpgrading = false;
     while (progress() < 1 || isUpgrading || (finishesRound && left.length > 0)) {
@@ -407,6 +433,7 @@ class Run implements ChaosCluster {
     await this.waitForRecovery(after);
     await checkProgress(this.nodes, `after: ${after}`);
     if (this.settings.indexes) await this.compareIndexes(after);
+    await this.shop?.check(after);
     await this.points?.checkAfter(this, after);
   }
 

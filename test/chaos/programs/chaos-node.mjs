@@ -7,6 +7,7 @@
  * "call" is a query that may be behind. Times are nanoseconds of the machine's monotonic clock.
  */
 import { openSync, writeSync } from "node:fs";
+import { registerHooks } from "node:module";
 import { argument, hold } from "../../integration/process/programs/modules.mjs";
 import { groupsOf, loggerOf, serve } from "../../integration/process/programs/serving.mjs";
 import { IndexWork } from "./index-work.mjs";
@@ -17,8 +18,14 @@ import { TRANSACTION_COMMANDS, TransactionWork } from "./transaction-work.mjs";
 
 const { isClient, ...options } = JSON.parse(argument(0));
 const { history, build, clockShift } = JSON.parse(argument(1));
-const load = (name, file) => import(build === undefined ? name : `${build}/dist/${file}`);
-const { connect, createNode, openStore } = await load("raft-kv", "index.mjs");
+if (build !== undefined) {
+  const files = {
+    "raft-kv": `${build}/dist/index.mjs`,
+    "raft-kv/parts": `${build}/dist/parts.mjs`,
+  };
+  registerHooks({ resolve: (name, context, next) => next(files[name] ?? name, context) });
+}
+const { connect, createNode, openStore } = await import("raft-kv");
 const node = isClient
   ? await connect({ seeds: options.seeds, localReads: true, logger: loggerOf() })
   : createNode({ ...options, logger: loggerOf() });
@@ -308,9 +315,10 @@ let transactions;
 let client;
 let jobs;
 let indexed;
+let shop;
 
 function stopWork() {
-  return Promise.all([work?.stop(), transactions?.stop(), jobs?.stop(), indexed?.stop()]);
+  return Promise.all([work, transactions, jobs, indexed, shop].map((it) => it?.stop()));
 }
 
 serve(node, {
@@ -350,7 +358,7 @@ serve(node, {
   status: () => node.fleet.admin.status(),
   finishTransactions: (epochs) => transactions.finish(node.kv, epochs),
   useQueue: async (file) => {
-    const { openQueue } = await load("raft-kv/parts", "parts.mjs");
+    const { openQueue } = await import("raft-kv/parts");
     const { kv } = node;
     jobs = new QueueWork(file, kv, await openQueue("jobs", { kv, lease: 2_000 }), "still");
     jobs.start();
@@ -359,18 +367,25 @@ serve(node, {
   /** With `isClient`, the writes come from a client that declares no index. */
   useIndexes: async (isClient) => {
     if (isClient) client ??= await connect({ seeds: options.seeds, logger: loggerOf() });
-    indexed ??= await IndexWork.open(
-      await load("raft-kv", "index.mjs"),
-      (client ?? node).kv,
-      isClient,
-    );
+    indexed ??= await IndexWork.open(await import("raft-kv"), (client ?? node).kv, isClient);
     indexed.start();
   },
   stopIndexWork: () => indexed.stop(),
   compareIndexes: (limit) => indexed.compare(limit),
   reshardIndexes: () => indexed.reshard(),
+  useShop: async (settings) => {
+    const { Workload } = await import("../shop/workload.ts");
+    if (settings.role === "client")
+      client ??= await connect({ seeds: options.seeds, localReads: true, logger: loggerOf() });
+    shop ??= await Workload.open(settings, { node: client ?? node, now });
+    shop.start();
+  },
+  stopShopActions: () => shop.actions.stop(),
+  checkShop: (isSettled) => shop.check(isSettled),
+  unexercisedInShop: () => shop.unexercised(),
   stopWork,
-  untilProgress,
+  untilProgress: async (limit) =>
+    (await Promise.all([untilProgress(limit), shop?.untilProgress()]))[0],
   /** Reads every key and returns the failures. */
   sweep: ({ registers, counters, keyspaces }, callOptions) => {
     const keys = keysOf({ registers, counters });

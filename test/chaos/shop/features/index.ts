@@ -1,0 +1,33 @@
+/** Every feature of the shop. */
+import type { Feature } from "../feature.ts";
+import { alarms } from "./alarms.ts";
+import { bulk } from "./bulk.ts";
+import { checkout } from "./checkout.ts";
+import { deposits } from "./deposits.ts";
+import { expiry } from "./expiry.ts";
+import { hooks } from "./hooks.ts";
+import { indexes } from "./indexes.ts";
+import { jobs } from "./jobs.ts";
+import { localReads } from "./local-reads.ts";
+import { payments } from "./payments.ts";
+import { puts } from "./puts.ts";
+import { snapshots } from "./snapshots.ts";
+import { upgrade } from "./upgrade.ts";
+import { watches } from "./watches.ts";
+
+export const FEATURES: readonly Feature[] = [
+  alarms,
+  bulk,
+  checkout,
+  deposits,
+  expiry,
+  hooks,
+  indexes,
+  jobs,
+  localReads,
+  payments,
+  puts,
+  snapshots,
+  upgrade,
+  watches,
+];

@@ -1,0 +1,46 @@
+/** Opens the shop's keyspaces on any member or client. */
+import { type HookOf, openStore, type RaftKVFunctions } from "raft-kv";
+import { openQueue } from "raft-kv/parts";
+import { Account, Cart, type Letter, Order, type Payment, Product } from "./models.ts";
+
+const JOB_LEASE_MS = 2_000;
+
+/** The handles of all keyspaces. */
+export type Shop = Awaited<ReturnType<typeof openShop>>;
+
+/** The policies of the keyspaces that faults split and merge. The others have the default. */
+export function shopPolicies(isSplitting: boolean) {
+  const maxKeysPerShard = isSplitting ? 2 : 1_000_000;
+  return {
+    accounts: { maxShards: 2, maxKeysPerShard },
+    orders: { minShards: 2, maxShards: 3, maxKeysPerShard },
+  };
+}
+
+/** Only a member can take `orderHook`. */
+export async function openShop(kv: RaftKVFunctions, orderHook?: HookOf<typeof Order>) {
+  const policies = shopPolicies(false);
+  const [accounts, products, orders, carts, payments, letters, packing] = await Promise.all([
+    kv.openKeyspace("accounts", Account, {
+      policy: policies.accounts,
+      ordered: true,
+      localReads: true,
+    }),
+    kv.openKeyspace("products", Product, { ordered: true }),
+    kv.openKeyspace("orders", Order, {
+      policy: policies.orders,
+      ordered: true,
+      ...(orderHook && { hook: orderHook }),
+    }),
+    kv.openKeyspace("carts", Cart),
+    openStore<Payment>({
+      kv,
+      name: "payments",
+      ordered: true,
+      indexes: { order: { fields: ["order"], unique: true } },
+    }),
+    openStore<Letter>({ kv, name: "letters", ordered: true }),
+    openQueue<null>("packing", { kv, lease: JOB_LEASE_MS }),
+  ]);
+  return { kv, accounts, products, orders, carts, payments, letters, packing };
+}
