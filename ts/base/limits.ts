@@ -89,7 +89,7 @@ export const DEPARTED_NODES = 1024;
 export const SYSTEM_VOTERS_MAX = 5;
 /** Voters that a group needs to survive the loss of any one. */
 export const FAULT_TOLERANT_VOTERS = 3;
-/** Longest wait for peers to bind a module, counted from the last node's arrival. */
+/** Longest wait for peers that are probably about to join or to bind a module. */
 export const ARRIVAL_MS_MAX = 5_000;
 /** Time that a node must be unreachable before it is reported to the fleet. */
 export const UNREACHABLE_AFTER_MS = 3_000;

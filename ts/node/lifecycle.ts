@@ -14,12 +14,14 @@ import { scheduler } from "../base/flow/scheduler.ts";
 import { redactedMessage, shareable } from "../base/redaction.ts";
 import { checkOptions } from "../base/validation.ts";
 import { asError, callError, inTurn, withOutcome } from "../calls/call.ts";
+import { DIRECTORY_NAME } from "../cluster/directory/state.ts";
 import type { BuildMachine } from "../cluster/groups/local-groups.ts";
 import {
   recordJoined,
   recordNewDirectory,
   withLoopbackSecurity,
 } from "../cluster/membership/loopback-security.ts";
+import { hasModule } from "../cluster/placement/state.ts";
 import { RaftKVEventEmitter } from "../config/logging/events.ts";
 import { consoleLogger, NodeLog } from "../config/logging/node-log.ts";
 import type { AdminSettings } from "../config/options/admin-settings.ts";
@@ -524,6 +526,24 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.state = { name: "active", active };
     this.dashboard.start();
     active.core.onceFull(() => this.reopenWhenSpaceIsFree(active));
+    if (active.service === undefined) this.initWhenLeadingDirectory(active);
+  }
+
+  /**
+   * Other members may make this node a voter of the directory before the application calls `init`.
+   * As its leader, the node has to run the workflows. The service replaces these callbacks.
+   */
+  private initWhenLeadingDirectory(active: Active): void {
+    const { core, keyspaces } = active;
+    const check = () => {
+      if (active.service !== undefined || this.activeCore() !== core) return;
+      const own = core.fleet.nodes.get(core.nodeId);
+      const leads = core.host.replica(core.group(DIRECTORY_NAME)?.id ?? 0)?.leading;
+      if (!leads || own === undefined || !hasModule(own, DIRECTORY_NAME)) return;
+      this.init().catch((error: unknown) => core.warn("could not lead the directory", error));
+    };
+    keyspaces.onDirectoryLeader = keyspaces.onDirectoryChange = check;
+    check();
   }
 
   /** Reopens the node once its full disk has free space. */

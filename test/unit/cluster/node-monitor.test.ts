@@ -4,6 +4,7 @@ import { UNREACHABLE_AFTER_MS } from "../../../ts/base/limits.ts";
 import {
   type MonitorCommand,
   NodeMonitor,
+  PAIR_DELAY_MS,
   PURGE_OBSERVED_MS,
   WATCH_RETRY_MS,
 } from "../../../ts/cluster/health/node-monitor.ts";
@@ -23,8 +24,8 @@ class World {
   time = 1_000_000;
   /** How far the nodes' wall clocks are ahead. */
   ahead = 0;
-  /** The remaining startup grace period. */
-  arriving = 0;
+  /** Whether a new group waits for voters. */
+  needsVoters = false;
   /** Whether to drop the next command. */
   loses: () => boolean = () => false;
   /** Whether group leaders confirm their targets. */
@@ -43,7 +44,7 @@ class World {
         fleet: () => this.fleet.state,
         leadsFleet: () => this.leader === node,
         send: (command) => this.send(node, command),
-        arriving: () => this.arriving,
+        needsVoters: () => this.needsVoters,
         now: () => this.time + this.ahead,
         elapsed: () => this.time,
         schedule: (delay, callback) => this.timers.add(this.time + delay, callback),
@@ -211,7 +212,6 @@ describe("node monitor", () => {
     world.change(() => world.fleet.send({ ...late, token: "h" }));
     await world.run(10);
     expect(world.fleet.group("h").members).toEqual([4]);
-    world.arriving = INTERVAL / 2;
     world.change(() => world.fleet.join(5, ["other"]));
     await world.run(INTERVAL / 4);
     expect(world.fleet.group("h").members).toEqual([4]);
@@ -224,13 +224,34 @@ describe("node monitor", () => {
     const world = new World(1);
     world.change(() => world.fleet.add("g", "t"));
     await world.settle();
-    world.arriving = INTERVAL / 2;
     world.change(() => world.fleet.join(2));
-    await world.run(INTERVAL / 4);
+    await world.run(PAIR_DELAY_MS - 10);
     expect(world.sent).toEqual([]);
-    world.arriving = 0;
-    await world.run(INTERVAL / 2);
+    await world.run(20);
     expect(world.fleet.group("g").members.length).toBe(2);
+  });
+
+  test("adds a second voter at once if a new group waits for it", async () => {
+    const world = new World(1);
+    world.change(() => world.fleet.add("g", "t"));
+    await world.settle();
+    world.needsVoters = true;
+    world.change(() => world.fleet.join(2));
+    await world.run(10);
+    expect(world.fleet.group("g").members.length).toBe(2);
+  });
+
+  test("never records that a majority of the fleet's voters is unreachable", async () => {
+    const world = new World(3);
+    await world.settle();
+    const marked = () =>
+      [2, 3].filter((id) => world.fleet.state.nodes.get(id)?.unreachableSince !== null);
+    for (const node of [2, 3]) world.peer(node, false);
+    await world.run(2 * UNREACHABLE_AFTER_MS);
+    expect(marked()).toEqual([2]);
+    world.peer(2, true);
+    await world.run(20);
+    expect(marked()).toEqual([3]);
   });
 
   test("sets no new target until the current one is confirmed", async () => {

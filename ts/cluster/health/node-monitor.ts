@@ -10,7 +10,15 @@ import {
 import type { FleetCommand } from "../placement/commands.ts";
 import type { FleetGroup } from "../placement/group.ts";
 import { isOnProbation } from "../placement/safety.ts";
-import { type FleetNode, type FleetState, purgeDelay } from "../placement/state.ts";
+import {
+  FLEET_GROUP,
+  type FleetNode,
+  type FleetState,
+  groupById,
+  isReachable,
+  purgeDelay,
+} from "../placement/state.ts";
+import { majority } from "../placement/targets.ts";
 import { wantedVoters } from "../placement/voters.ts";
 import type { Cancel } from "../reconfiguration/reconciler.ts";
 import { ProbationTimers } from "./probation.ts";
@@ -20,6 +28,8 @@ import { RestartGrace } from "./restart-grace.ts";
 const BALANCED_GROUPS = 32;
 /** Delay after a balancing round that moved no data, while nodes are leaving. */
 const LEAVING_ROUND_MS = 50;
+/** Time that a single voter waits for a third node before it settles for a second. */
+export const PAIR_DELAY_MS = 1_000;
 /** Time that replicas stay on a restarted node that has not yet rebound their module. */
 const RETURN_MS_MAX = 60_000;
 /**
@@ -48,8 +58,8 @@ export interface MonitorPorts
    * event-loop turn share a log entry.
    */
   send(command: MonitorCommand): Promise<unknown>;
-  /** Milliseconds left in the startup grace period. */
-  arriving(): number;
+  /** Whether a new group on this node waits for voters. */
+  needsVoters(): boolean;
   /** Unix time in milliseconds. */
   now(): number;
 }
@@ -85,6 +95,8 @@ export class NodeMonitor {
   /** The last state that needed no balancing. */
   private balancedState: FleetState | undefined;
   private nextBalance = 0;
+  /** Since when balancing would grow a group from one voter to only two. */
+  private pairSince: number | undefined;
   private retryAt = 0;
   /** When this node became the fleet's leader, or `null`. */
   private leadingSince: number | null = null;
@@ -244,7 +256,9 @@ export class NodeMonitor {
     const { commands, makesPair, movesData } = balancingRound(fleet, limit);
     if (commands.length === 0 && limit > 0) this.balancedState = fleet;
     // Two voters tolerate no failure, so briefly stay at one in the hope of getting three.
-    const wait = makesPair ? this.ports.arriving() : 0;
+    this.pairSince = makesPair ? (this.pairSince ?? now) : undefined;
+    const isHeld = makesPair && !this.ports.needsVoters();
+    const wait = isHeld ? (this.pairSince ?? now) + PAIR_DELAY_MS - now : 0;
     this.nextBalance = now + (wait > 0 ? wait : this.pauseAfter(movesData));
     return wait > 0 ? [] : commands;
   }
@@ -296,7 +310,19 @@ export class NodeMonitor {
   private markAt(node: number): number {
     const since = this.down.get(node) ?? null;
     if (since === null || node === this.ports.node) return Number.POSITIVE_INFINITY;
-    return since + UNREACHABLE_AFTER_MS;
+    return this.completesQuorum(node) ? Number.POSITIVE_INFINITY : since + UNREACHABLE_AFTER_MS;
+  }
+
+  /**
+   * Whether the fleet's voters would lack a quorum without this node. Its mark could then commit
+   * only once a marked node is back, and a group added at that moment would get too few voters.
+   */
+  private completesQuorum(node: number): boolean {
+    const fleet = this.ports.fleet();
+    const group = groupById(fleet, FLEET_GROUP);
+    if (!group?.members.includes(node) || group.confirmed !== group.version) return false;
+    const others = group.members.filter((id) => id !== node && isReachable(fleet, id));
+    return others.length < majority(group.members.length);
   }
 
   /**

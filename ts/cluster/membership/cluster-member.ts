@@ -29,6 +29,7 @@ import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../placement/state.ts"
 import { AddressBook, type Addresses } from "./address-book.ts";
 import { rejoinTimeoutError, retryUntilRejoined } from "./announce-modules.ts";
 import { PeerDiscovery, STATUS_CALL } from "./discovery.ts";
+import { awaitFounders } from "./founding.ts";
 import { Invitations } from "./invitations.ts";
 import {
   type Admission,
@@ -86,8 +87,6 @@ export class ClusterMember {
   private joined = false;
   /** `performance.now()` when this node first entered its cluster in this run. */
   joinedAt: number | undefined;
-  /** How many hosts each seed resolved to, or 0 if not several. */
-  private readonly hostsPerSeed = new Map<string, number>();
   /** Whether the node has left, or is unable to rejoin. */
   private staysOut = false;
   /** The error with which peers rejected this node while it was joining. */
@@ -167,20 +166,12 @@ export class ClusterMember {
     return this.joined && this.core.fleet.nodes.has(this.core.nodeId);
   }
 
-  /** The number of nodes that the seeds are known to resolve to. */
-  get seedCount(): number {
-    const counts = [...new Set(this.core.settings.seeds)].map(
-      (seed) => this.hostsPerSeed.get(seed) || 1,
-    );
-    return counts.reduce((sum, count) => sum + count, 0);
-  }
-
   /** Whether this node has begun to leave. */
   get isLeaving(): boolean {
     return this.leaving.inProgress;
   }
 
-  /** Starts listening and joins the cluster. Resolves once this node is in the fleet. */
+  /** Starts listening and joins the cluster. Resolves once the node may create groups. */
   async join(): Promise<void> {
     const { engine, settings } = this.core;
     const { listen, advertise } = settings;
@@ -196,6 +187,12 @@ export class ClusterMember {
       });
     }
     await this.enter();
+    await awaitFounders({
+      ...this.ports(),
+      fleet: () => this.core.fleet,
+      seedNodes: () => this.discovery.founders,
+      silentSeeds: () => this.discovery.silentSeeds,
+    });
   }
 
   /** Handles this node's addition to the fleet group. */
@@ -370,11 +367,7 @@ export class ClusterMember {
       get seeds() {
         return [...new Set([...core.settings.seeds, ...known, ...discovery.addresses])];
       },
-      behind: (seed) => {
-        const addresses = engine.resolvedAddresses(seed);
-        this.hostsPerSeed.set(seed, addresses.length);
-        return addresses;
-      },
+      behind: (seed) => engine.resolvedAddresses(seed),
       bootstrapExpect: core.settings.bootstrapExpect,
       ownHosts: ownHosts(core.settings),
       callTime: seedRpcTimeout(core.settings),

@@ -79,6 +79,8 @@ export class PeerDiscovery {
 
   /** The node that last answered at each configured seed. */
   private readonly atSeeds = new Map<string, number>();
+  /** The same for the hosts of seeds that resolve to several. */
+  private readonly behindSeeds = new Map<string, number>();
   private cancelCall: (() => void) | undefined;
 
   constructor(core: NodeContext, context: DiscoveryContext) {
@@ -94,6 +96,25 @@ export class PeerDiscovery {
   /** The nodes that last answered at the seed addresses. */
   get seedNodes(): number[] {
     return [...this.atSeeds.values()];
+  }
+
+  /** Like `seedNodes`, with every node behind a name that several share. */
+  get founders(): number[] {
+    const single = [...this.atSeeds].filter(([seed]) => this.hostsOf(seed).length === 0);
+    const hosts = this.core.settings.seeds.flatMap((seed) => this.hostsOf(seed));
+    return [
+      ...single.map(([, node]) => node),
+      ...hosts.flatMap((host) => this.behindSeeds.get(host) ?? []),
+    ];
+  }
+
+  /** The configured seeds at which no node has answered. */
+  get silentSeeds(): string[] {
+    return [...new Set(this.core.settings.seeds)].filter((seed) => !this.atSeeds.has(seed));
+  }
+
+  private hostsOf(seed: string): readonly string[] {
+    return this.core.engine.resolvedAddresses(seed);
   }
 
   /** Must be called before the fleet replica can receive messages. */
@@ -216,7 +237,10 @@ export class PeerDiscovery {
   private async ask(seed: string, timeoutMs: number, isRollCall = false) {
     const message = { type: STATUS_CALL, address: this.context.address(), isRollCall };
     const answer = await this.core.calls.callAddress(seed, message, timeoutMs);
-    if (this.core.settings.seeds.includes(seed)) this.atSeeds.set(seed, answer.node);
+    const { seeds } = this.core.settings;
+    if (seeds.includes(seed)) this.atSeeds.set(seed, answer.node);
+    if (seeds.some((one) => this.hostsOf(one).includes(seed)))
+      this.behindSeeds.set(seed, answer.node);
     return { ...answer, reply: answer.reply as Omit<SeedStatus, "node"> & DiscoveryFields };
   }
 

@@ -226,6 +226,7 @@ export class RaftFleetFunctions {
    *   `bindGroupModule`.
    * @throws `CLEANUP_ONGOING` if a group of this name is still being removed.
    * @throws `MODULE_NOT_BOUND` if this node is drained and no other has the module.
+   * @throws `NO_LEADER` if too few members are reachable for a majority of its replicas.
    * @throws `INVALID_MODULE`, `INVALID_ARGUMENT` or `INVALID_OPTION` for invalid arguments.
    * @example
    * ```ts

@@ -3,8 +3,10 @@
 import { randomUUID } from "node:crypto";
 import { isInMemory } from "../../base/durability.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
 import type { GroupOverrides } from "../../base/group-overrides.ts";
-import { HASH_END } from "../../base/limits.ts";
+import { ARRIVAL_MS_MAX, HASH_END, JOIN_RETRY_MS } from "../../base/limits.ts";
 import { afterEffect, asError, type CallSettings, withOutcome } from "../../calls/call.ts";
 import {
   rejoinTimeoutError,
@@ -34,20 +36,18 @@ export function findGroup(core: Core, name: string): FleetGroup {
 }
 
 /**
- * Waits for the nodes on which a new group should start. A drained node does not host a group that
- * others could, so one of them must have the module bound.
+ * A drained node does not host a group that others could, so it waits briefly for one of them to
+ * bind the module.
  *
  * @throws `MODULE_NOT_BOUND`
  */
-async function waitForInitialNodes(core: Core, name: string): Promise<void> {
-  // Do not wait: applications add their groups on every start, before binding other modules.
-  if (core.group(name) !== undefined) return;
-  const module = groupModule(name);
-  await core.controller.waitForStartingNodes(null);
-  const lacksCode = () =>
-    core.group(name) === undefined && isDrainedWithoutSuccessor(core.fleet, core.nodeId, module);
-  if (lacksCode()) await core.controller.waitForStartingNodes(module);
-  if (!lacksCode()) return;
+async function requireCodeOnSuccessor(core: Core, name: string): Promise<void> {
+  const isPlaceable = () => {
+    core.checkOpen();
+    const lacksCode = isDrainedWithoutSuccessor(core.fleet, core.nodeId, groupModule(name));
+    return !lacksCode || core.group(name) !== undefined;
+  };
+  if (await repeatUntil(new Deadline(ARRIVAL_MS_MAX), JOIN_RETRY_MS, isPlaceable)) return;
   const message = `this node is drained, and no other has the code of ${name}: bind it there first`;
   throw new RaftKVError("MODULE_NOT_BOUND", message, { group: name, outcome: "not applied" });
 }
@@ -55,7 +55,7 @@ async function waitForInitialNodes(core: Core, name: string): Promise<void> {
 /**
  * Adds a group whose module is bound, and waits until it can be called from this node.
  *
- * @throws The fleet's refusal, or `TIMEOUT`.
+ * @throws The fleet's refusal, `NO_LEADER` or `TIMEOUT`.
  */
 export async function addApplicationGroup(
   core: Core,
@@ -64,7 +64,7 @@ export async function addApplicationGroup(
   overrides: GroupOverrides,
 ): Promise<void> {
   const passes = isInMemory(overrides) ? { passes: true } : {};
-  await waitForInitialNodes(core, name);
+  await requireCodeOnSuccessor(core, name);
   await addToFleet(core, {
     type: "addGroup",
     name,

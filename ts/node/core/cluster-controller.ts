@@ -3,8 +3,9 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { ARRIVAL_MS_MAX, FAULT_TOLERANT_VOTERS, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
+import { ARRIVAL_MS_MAX, UNREACHABLE_AFTER_MS } from "../../base/limits.ts";
 import type { ControlPorts } from "../../cluster/control-ports.ts";
+import { InitialVoters } from "../../cluster/groups/initial-voters.ts";
 import type { LocalGroups } from "../../cluster/groups/local-groups.ts";
 import { GroupOptionOverrides } from "../../cluster/groups/option-overrides.ts";
 import { LeaderOffload } from "../../cluster/health/leader-offload.ts";
@@ -21,7 +22,6 @@ import { majority } from "../../cluster/placement/targets.ts";
 import { LoadReporter } from "../../cluster/planner/load-reporter.ts";
 import { OrphanCleaner } from "../../cluster/reconfiguration/orphan-cleaner.ts";
 import { MembershipReconciler } from "../../cluster/reconfiguration/reconciler.ts";
-import { StartupGrace } from "../../cluster/reconfiguration/startup-grace.ts";
 import { TargetConfirmations } from "../../cluster/reconfiguration/target-confirmations.ts";
 import type { MemoryGroupRecovery } from "../../cluster/recovery/memory-groups.ts";
 import { schedule } from "../../cluster/timer.ts";
@@ -45,9 +45,9 @@ type ControllerContext = NodeContext & {
  */
 export class ClusterController {
   readonly leaderOffload: LeaderOffload;
+  readonly initialVoters: InitialVoters;
   readonly load: LoadReporter;
   private readonly core: ControllerContext;
-  private readonly startupGrace: StartupGrace;
   private readonly optionOverrides: GroupOptionOverrides;
   private readonly membership: MembershipReconciler;
   private readonly monitor: NodeMonitor;
@@ -86,7 +86,7 @@ export class ClusterController {
       elapsed,
       schedule,
     };
-    this.startupGrace = new StartupGrace(node, () => core.cluster.seedCount, elapsed);
+    this.initialVoters = new InitialVoters(core, () => this.monitor.fleetChanged());
     this.optionOverrides = new GroupOptionOverrides(core.engine, core.settings.durability);
     const confirmations = new TargetConfirmations((targets) =>
       core.fleetCommand({ type: "confirmTargets", targets }),
@@ -108,7 +108,7 @@ export class ClusterController {
       {
         ...common,
         send: (command) => core.fleetCommand(command),
-        arriving: () => this.startupGrace.remaining,
+        needsVoters: () => this.initialVoters.isWaiting,
         now: () => Date.now(),
       },
       core.settings,
@@ -157,21 +157,11 @@ export class ClusterController {
   }
 
   /**
-   * During cluster startup, waits until the expected nodes have joined and bound `module` (if any),
-   * and the system groups can survive the loss of a node. A new group's first writes would
-   * otherwise be stored on a single disk.
-   */
-  async waitForStartingNodes(module: string | null): Promise<void> {
-    const { core, startupGrace } = this;
-    while (core.isOpen && (startupGrace.expected(module) > 0 || this.isFounding())) {
-      await pause(GATHER_POLL_MS);
-    }
-  }
-
-  /**
    * Waits until a new group's quorum would not depend on nodes that have just failed. Such a group
    * could neither start nor move until they return. If spare nodes exist, any recent failure causes
    * a wait, because the group would start one failure away from an outage.
+   *
+   * @throws `NO_LEADER` if the group cannot get enough voters.
    */
   async waitUntilPlaceable(group: AddGroup): Promise<void> {
     const { core, monitor } = this;
@@ -194,6 +184,7 @@ export class ClusterController {
     // Applications add existing groups at every start. That places nothing and must not delay them.
     const exists = () => core.fleet.groups.get(group.name)?.state === "active";
     while (core.isOpen && !exists() && isAtRisk()) await pause(GATHER_POLL_MS);
+    await this.initialVoters.beforeAdding(group);
   }
 
   /**
@@ -224,7 +215,6 @@ export class ClusterController {
 
   /** Handles a change in the fleet's state. */
   fleetChanged(changed: readonly GroupChange[]): void {
-    this.startupGrace.fleetChanged(this.core.fleet, changed);
     this.logJoinedNodes();
     this.emitNodeEvents();
     this.optionOverrides.follow(changed);
@@ -278,17 +268,6 @@ export class ClusterController {
   ledInPlace(): number[] {
     const groups = this.core.fleet.groups.values();
     return groups.filter((group) => this.isLedInPlace(group)).map(({ id }) => id);
-  }
-
-  /** Whether the system groups are still gaining their initial voters. */
-  private isFounding(): boolean {
-    if (this.startupGrace.remaining === 0) return false;
-    const { fleet } = this.core;
-    const isYoung = ({ system, module, members, version, confirmed }: FleetGroup) =>
-      system &&
-      (version !== confirmed || members.length < FAULT_TOLERANT_VOTERS) &&
-      eligibleVoters(fleet, {}, module).length >= FAULT_TOLERANT_VOTERS;
-    return fleet.groups.values().some(isYoung);
   }
 
   private scheduleQuorumCheck(): void {

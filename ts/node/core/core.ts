@@ -463,6 +463,8 @@ export class Core implements NodeContext, HostListener {
     const call = isStartupCommand(command) ? STARTING_CALL : OWN_CALL;
     const reply = await this.command(FLEET_GROUP, command, call);
     if (this.sharedMember !== undefined) await this.sharedMember.syncFleet().catch(afterEffect);
+    if (command.type === "addGroup" && (reply as FleetReplies["addGroup"]).ok)
+      await this.controller.initialVoters.afterAdding(command.name).catch(afterEffect);
     return reply as FleetReplies[C["type"]];
   }
 

@@ -108,8 +108,6 @@ export class LocalKeyspaces implements KeyspacesPort {
   async openDirectory(): Promise<Replica> {
     const { core } = this;
     await core.announce([DIRECTORY_NAME]);
-    if (core.group(DIRECTORY_NAME) === undefined)
-      await core.controller.waitForStartingNodes(DIRECTORY_NAME);
     if (core.group(DIRECTORY_NAME) === undefined) {
       await core.fleetCommand({
         type: "addGroup",

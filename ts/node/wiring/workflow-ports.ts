@@ -138,9 +138,6 @@ export class NodeWorkflowPorts implements WorkflowPorts {
       ...kept,
     };
     await this.freeName(name);
-    await this.core.controller.waitForStartingNodes(
-      isKept === true ? null : keyspaceModule(keyspace.name),
-    );
     const reply = (await this.core.fleetRequest({
       type: "addGroup",
       name,

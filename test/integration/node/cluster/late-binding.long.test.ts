@@ -203,15 +203,6 @@ it.each([
   expect(await Promise.all(keys.map((key) => restored.query(`${key}`, "get")))).toEqual(keys);
 });
 
-it("adding an existing group does not wait for more nodes", async () => {
-  const [first] = await cluster(2);
-  const add = () => first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
-  await add();
-  const gathered = vi.spyOn(coreOf(first).controller, "waitForStartingNodes");
-  await expectCode(add, "ALREADY_ADDED");
-  expect(gathered).not.toHaveBeenCalled();
-});
-
 it("a new legacy group does not rely on a node without the code for its majority", async () => {
   setLegacyGroups(true);
   onTestFinished(() => setLegacyGroups(false));
@@ -220,7 +211,6 @@ it("a new legacy group does not rely on a node without the code for its majority
   await waitForPlacement(nodes);
   for (const { fleet } of [first, second]) await fleet.bindGroupModule("sum", sumModule);
   const { controller } = coreOf(first);
-  await controller.waitForStartingNodes("group:sum");
   await second.close();
   await eventually("the node to be unreachable", () => controller.unreachableNodes().size === 1);
   await first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
