@@ -3,6 +3,7 @@
 import { RaftKVError } from "../base/errors.ts";
 import { keyspaceOfShardName } from "../cluster/directory/state.ts";
 import type { TransferWorkflow, Workflow } from "../cluster/directory/workflow.ts";
+import { newShardShortage } from "../cluster/placement/voter-needs.ts";
 import { shardRead } from "../shard/protocol/requests.ts";
 import { findLatest, findRegistered, findShard } from "./lookup.ts";
 import { pollUntil } from "./poll.ts";
@@ -45,13 +46,16 @@ async function runTransfer(
     // The reply may arrive before the local directory replica has applied the command.
     return nextWorkflow > id && !workflows.has(id);
   });
-  findRegistered(ports, { name: keyspace, number: before }, type);
+  const { settings } = findRegistered(ports, { name: keyspace, number: before }, type);
   if (!isDone(ports, workflow as TransferWorkflow)) {
+    // An abort with nothing to undo may finish between two polls.
+    const shortage = type === "split" ? newShardShortage(ports.fleet(), settings) : undefined;
+    const reason = last.reason ?? shortage;
+    const why = reason === undefined ? "" : `: ${reason}`;
     if (type === "split" && last.reason === null && ports.directory().nextWorkflow > id + 1) {
-      const message = `the split of ${shard} was aborted, or its halves were merged again since`;
+      const message = `the split of ${shard} was aborted, or its halves were merged again since${why}`;
       throw new RaftKVError("SHARD_BUSY", message, { shard, outcome: "unknown" });
     }
-    const why = last.reason === null ? "" : `: ${last.reason}`;
     const message = `the ${type} of ${shard} was aborted, and nothing was moved${why}`;
     throw new RaftKVError("SHARD_BUSY", message, { shard, outcome: "not applied" });
   }

@@ -64,3 +64,15 @@ export function voterShortage(
       : `Unreachable: ${away.join(", ")}. Start them, or wait until they are purged`;
   return `${group.name} has ${voters} of ${possible} replicas, and needs ${required} to keep writes safe. ${remedy}`;
 }
+
+/** Explains why a keyspace with these settings can get no new shard now, if voters are the cause. */
+export function newShardShortage(
+  fleet: FleetState,
+  settings: Pick<FleetGroup, "replicas" | "durability">,
+): string | undefined {
+  const shard = { ...settings, name: "the new shard", module: "", settings: { kept: true } };
+  const own = voterShortage(fleet, shard, voterNeeds(fleet, shard).available);
+  const systemGroups = fleet.groups.values().filter(({ system }) => system);
+  const ofSystem = (group: FleetGroup) => voterShortage(fleet, group, settledVoters(group) ?? 1);
+  return own ?? systemGroups.map(ofSystem).find((shortage) => shortage !== undefined);
+}

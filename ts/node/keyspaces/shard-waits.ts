@@ -8,7 +8,6 @@ import { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { repeatUntil } from "../../base/flow/retry.ts";
-import { pickOverrides } from "../../base/group-overrides.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import { shareable } from "../../base/redaction.ts";
 import { callError, conversionError, OWN_CALL } from "../../calls/call.ts";
@@ -20,14 +19,9 @@ import {
   type KeyspaceEntry,
 } from "../../cluster/directory/state.ts";
 import { isBeyondRepair } from "../../cluster/groups/availability.ts";
-import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { isLost } from "../../cluster/placement/lost-nodes.ts";
-import {
-  type FleetState,
-  groupById,
-  isDrainedWithoutSuccessor,
-} from "../../cluster/placement/state.ts";
-import { settledVoters, voterNeeds, voterShortage } from "../../cluster/placement/voter-needs.ts";
+import { groupById, isDrainedWithoutSuccessor } from "../../cluster/placement/state.ts";
+import { newShardShortage } from "../../cluster/placement/voter-needs.ts";
 import { shardRead } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { keyspaceModule } from "./local-keyspaces.ts";
@@ -118,7 +112,7 @@ async function waitUntilConverted(
 
 function noLeaderError({ fleet, nodeId }: Core, entry: KeyspaceEntry): RaftKVError {
   const { name: keyspace } = entry;
-  const shortage = entry.shards.length === 0 ? firstShardShortage(fleet, entry) : undefined;
+  const shortage = entry.shards.length === 0 ? newShardShortage(fleet, entry.settings) : undefined;
   if (shortage !== undefined) {
     const message = `keyspace ${keyspace} cannot start: ${shortage}`;
     return new RaftKVError("NO_LEADER", message, { keyspace, outcome: "not applied" });
@@ -127,21 +121,6 @@ function noLeaderError({ fleet, nodeId }: Core, entry: KeyspaceEntry): RaftKVErr
     return callError("NO_LEADER", "not applied", { keyspace });
   const message = `this node is drained, and no other has the code of keyspace ${keyspace}: open it there, or undo the drain`;
   return new RaftKVError("NO_LEADER", message, { keyspace, outcome: "not applied" });
-}
-
-/** Why the directory's leader holds back a keyspace's first shard, if it is for lack of voters. */
-function firstShardShortage(fleet: FleetState, { name, settings }: KeyspaceEntry) {
-  const shard = {
-    name: "its first shard",
-    replicas: settings.replicas,
-    ...pickOverrides(settings),
-    module: keyspaceModule(name),
-    settings: { kept: true },
-  };
-  const own = voterShortage(fleet, shard, voterNeeds(fleet, shard).available);
-  const systemGroups = fleet.groups.values().filter(({ system }) => system);
-  const ofSystem = (group: FleetGroup) => voterShortage(fleet, group, settledVoters(group) ?? 1);
-  return own ?? systemGroups.map(ofSystem).find((shortage) => shortage !== undefined);
 }
 
 function leaderlessWarning(
