@@ -32,6 +32,7 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
       hookTimeout: HANGS_AFTER_MS,
       setupFiles: [
         "test/property-seed.ts",
+        "test/timer-warnings.ts",
         ...(process.env.RAFT_KV_TEST_STALLS ? ["test/stalls.ts"] : []),
       ],
       expect: { poll: { timeout: POLLS_FOR_MS } },

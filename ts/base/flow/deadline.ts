@@ -15,6 +15,14 @@ const CHECKS = 8;
 /** The result of a wait that timed out or was aborted. */
 export const ENDED: unique symbol = Symbol("ended");
 
+/**
+ * Fits a computed delay into the range of a timer. Node.js warns of any other, and then fires at
+ * once even if it was too long.
+ */
+export function timerDelay(milliseconds: number): number {
+  return milliseconds > 0 ? Math.min(milliseconds, OPTION_TIME_MAX_MS) : 0;
+}
+
 /** The time limit of one long wait. A stall of any length uses at most half of it. */
 export class Deadline {
   /** The milliseconds counted up to the last check. */
@@ -31,6 +39,11 @@ export class Deadline {
     this.spent += Math.min(now - this.checkedAt, this.limitMs / 2);
     this.checkedAt = now;
     return this.spent >= this.limitMs;
+  }
+
+  /** Leaves out the time since the last check. */
+  skip(): void {
+    this.checkedAt = performance.now();
   }
 
   /** Restores the full time, after progress. */
@@ -113,11 +126,11 @@ export function within<T>(
       release();
       resolve(ENDED);
     };
-    const time = Math.min(milliseconds ?? 0, OPTION_TIME_MAX_MS);
+    const time = timerDelay(milliseconds ?? 0);
     const since = clock?.now() ?? 0;
     const due = () => {
       const left = clock === undefined ? 0 : since + time - clock.now();
-      if (left > TIMER_ERROR_MS) timer = setTimeout(ended, left);
+      if (left > TIMER_ERROR_MS) timer = setTimeout(ended, timerDelay(left));
       else ended();
     };
     let timer = milliseconds === undefined ? undefined : setTimeout(due, time);
@@ -157,7 +170,7 @@ export function pause(milliseconds: number, signal?: AbortSignal, isIdle = false
       if (signal !== undefined) forgetAborted(signal, done);
       resolve();
     };
-    const timer = setTimeout(done, milliseconds);
+    const timer = setTimeout(done, timerDelay(milliseconds));
     if (isIdle) timer.unref();
     if (signal !== undefined) onceAborted(signal, done);
   });

@@ -3,7 +3,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { forgetAborted, onceAborted } from "../../base/flow/abort-signals.ts";
 import { onClockJump } from "../../base/flow/clock-jumps.ts";
-import { pause } from "../../base/flow/deadline.ts";
+import { pause, timerDelay } from "../../base/flow/deadline.ts";
 import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
 import { describeThrown } from "../../shard/module/describe.ts";
 import type { ActiveRun, ScheduleCommand, ScheduleResult } from "./module.ts";
@@ -220,7 +220,9 @@ export class Runner {
   ): Promise<boolean> {
     const { command, lease } = this.ports;
     // Only the node keeps the process alive.
-    let overdue = setTimeout(abort, until - performance.now()).unref();
+    const abortAt = (time: number) =>
+      setTimeout(abort, timerDelay(time - performance.now())).unref();
+    let overdue = abortAt(until);
     let result: ScheduleResult | null | undefined;
     while (result !== null && result?.run !== null) {
       await pause(lease / RENEWALS, over, true);
@@ -233,10 +235,7 @@ export class Runner {
       result = await Promise.race([renewing, late]);
       if (!result?.run) continue;
       clearTimeout(overdue);
-      overdue = setTimeout(
-        abort,
-        requestedAt + lease * LEASE_SAFE_RATIO - performance.now(),
-      ).unref();
+      overdue = abortAt(requestedAt + lease * LEASE_SAFE_RATIO);
     }
     clearTimeout(overdue);
     abort();

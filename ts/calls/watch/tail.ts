@@ -281,7 +281,7 @@ export class Tail {
     this.bytes = 0;
     if (notification.isPromised && !batch.isGone) await notification.untilNextRead(readAt);
     else if (batch.length === 0 && !batch.isGone) await ports.more(this.group, batch.next);
-    else await pause(Math.max(0, readAt + COALESCE_MS - performance.now()));
+    else await pause(readAt + COALESCE_MS - performance.now());
   }
 
   private async readSpan(from: ReadOffset, notification?: EntryNotification): Promise<Span> {

@@ -180,7 +180,7 @@ export class PeerDiscovery {
   /** Waits until peers that have no quorum and use this node as a seed have had time to call. */
   async waitForInboundProbes(): Promise<void> {
     const due = this.openedAt + UNREACHABLE_AFTER_MS + seedRpcTimeout(this.core.settings);
-    await pause(Math.max(0, due - performance.now()));
+    await pause(due - performance.now());
   }
 
   /**

@@ -1,6 +1,7 @@
 /** A held lock and the renewal of its lease. */
 
 import { isTransient } from "../../base/errors.ts";
+import { timerDelay } from "../../base/flow/deadline.ts";
 import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
 
@@ -98,7 +99,7 @@ export class Lock implements AsyncDisposable {
     if (this.released !== undefined || this.lost.signal.aborted) return;
     clearTimeout(this.expiryTimer);
     const left = askedAt + this.ports.lease * LEASE_SAFE_RATIO - performance.now();
-    this.expiryTimer = setTimeout(() => this.markOverdue(), left).unref();
+    this.expiryTimer = setTimeout(() => this.markOverdue(), timerDelay(left)).unref();
   }
 
   /** The lease may still be valid and its holder still at work, so renewals normally continue. */

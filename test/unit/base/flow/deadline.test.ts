@@ -1,10 +1,21 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { Deadline, ENDED, withinDeadline } from "../../../../ts/base/flow/deadline.ts";
+import {
+  Deadline,
+  ENDED,
+  pause,
+  within,
+  withinDeadline,
+} from "../../../../ts/base/flow/deadline.ts";
+import { TimeLimit } from "../../../../ts/calls/transactions/time-limit.ts";
+import { schedule } from "../../../../ts/cluster/timer.ts";
 
 const NEVER = new Promise(() => {});
 
 beforeEach(() => void vi.useFakeTimers());
-afterEach(() => void vi.useRealTimers());
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.useRealTimers();
+});
 
 test("a hold of any length takes half of the limit, and progress gives all of it back", () => {
   const deadline = new Deadline(1_000);
@@ -36,4 +47,26 @@ test("its value or a signal ends that at once, and no timer stays", async () => 
   caller.abort();
   expect(await outcome).toBe(ENDED);
   expect(vi.getTimerCount()).toBe(0);
+});
+
+test.each([
+  [-1, 0],
+  [Number.NaN, 0],
+  [2 ** 31, 2 ** 31 - 1],
+])("a delay of %d ms starts a timer of %d ms", (given, delay) => {
+  const start = vi.spyOn(globalThis, "setTimeout");
+  void pause(given);
+  void within(NEVER, given, undefined);
+  schedule(given, () => undefined);
+  expect(start.mock.calls.map(([, it]) => it)).toEqual([delay, delay, delay]);
+});
+
+test("a transaction that backs off after its timeout starts no negative timer", async () => {
+  const limit = new TimeLimit(performance, 10, undefined);
+  vi.advanceTimersByTime(20);
+  const start = vi.spyOn(globalThis, "setTimeout");
+  const failure = limit.backOff("unavailable").catch((error: unknown) => error);
+  expect(start.mock.calls.map(([, it]) => it)).toEqual([0]);
+  await vi.runAllTimersAsync();
+  expect(await failure).toMatchObject({ code: "NO_LEADER" });
 });
