@@ -69,7 +69,7 @@ describe("a control reaches prefetched jobs", () => {
 
 describe("a worker whose leases arrive late", () => {
   /** Adds a job, and starts a worker that gets each lease once `delay` has resolved. */
-  async function slowWorker(delay: () => Promise<unknown>) {
+  async function slowWorker(delay: (startsWithin?: number) => Promise<unknown>) {
     const { kv } = await openNode(QUICK);
     const [queue, remote] = [await openQueue("jobs", { kv }), await openQueue("jobs", { kv })];
     await queue.add(0);
@@ -77,7 +77,7 @@ describe("a worker whose leases arrive late", () => {
     const send = store.command.bind(store);
     vi.spyOn(store, "command").mockImplementation(async (command) => {
       const result = await send<WorkResult>(command);
-      if (command.type === "work" && result.jobs.length > 0) await delay();
+      if (command.type === "work" && result.jobs.length > 0) await delay(command.startsWithin);
       return result;
     });
     const events: string[] = [];
@@ -100,17 +100,21 @@ describe("a worker whose leases arrive late", () => {
   it("still runs jobs, because controls then wait longer for it", async () => {
     const isLeasedAgain = newGate();
     let leases = 0;
-    const { queue, events } = await slowWorker(() => {
-      if (++leases === 2) isLeasedAgain.open();
+    const isLonger: boolean[] = [];
+    const { queue, events } = await slowWorker((startsWithin) => {
+      isLonger.push(startsWithin !== undefined);
+      if (++leases === 3) isLeasedAgain.open();
       return sleep(RECALL_TIMEOUT_MS + 300);
     });
     await isLeasedAgain.opened;
+    // A single stall must not make controls wait longer for a worker that then dies.
+    expect(isLonger).toEqual([false, false, true]);
     await queue.pause();
     events.push("paused");
     await queue.resume();
     await expect.poll(() => queue.counts(), { timeout: 20_000 }).toEqual(EMPTY_COUNTS);
-    // Only a stall of the machine makes the second lease late too.
-    expect(events).toEqual(leases === 2 ? ["started", "paused"] : ["paused", "started"]);
+    // Only a stall of the machine makes the third lease late too.
+    expect(events).toEqual(leases === 3 ? ["started", "paused"] : ["paused", "started"]);
   });
 });
 

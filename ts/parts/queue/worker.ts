@@ -92,6 +92,8 @@ export class QueueWorker<Data = unknown>
   private mustAnswer = false;
   /** The time from requesting jobs to starting them, which recalls wait for. It follows the link. */
   private startsWithin = RECALL_TIMEOUT_MS;
+  /** The time that the last sampled lease needed for that, and when it arrived. */
+  private lastStart = { needed: 0, at: 0 };
   /** The number of jobs requested by commands in flight. */
   private requested = 0;
   private inFlight = 0;
@@ -267,11 +269,13 @@ export class QueueWorker<Data = unknown>
     // After a very late reply, the lease is about to expire.
     if (this.closing !== undefined || performance.now() > held.until) this.returnPrefetched();
     const needed = held.since - requestedAt + PREFETCH_TIMEOUT_MS;
-    this.startsWithin = Math.max(
-      RECALL_TIMEOUT_MS,
-      Math.min(this.ports.lease, Math.ceil(2 * needed)),
-    );
-    // A recall may have given up on a reply that is this late. The next request allows more time.
+    // One stall delays all requests in flight. Only a slow link also delays the next.
+    if (requestedAt >= this.lastStart.at) {
+      const allowed = Math.ceil(2 * Math.min(needed, this.lastStart.needed));
+      this.startsWithin = Math.max(RECALL_TIMEOUT_MS, Math.min(this.ports.lease, allowed));
+      this.lastStart = { needed, at: held.since };
+    }
+    // A recall may have given up on a reply that is this late.
     if (needed > startsWithin) this.mustAnswer = true;
     this.startJobs();
     if (token <= this.recalled) this.mustAnswer = true;

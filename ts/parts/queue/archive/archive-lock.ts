@@ -5,9 +5,13 @@ import type { HeadView } from "../head-queries.ts";
 import { HEAD_KEY } from "./keys.ts";
 import { ASK_AGAIN } from "./turn-order.ts";
 
-/** The bounds of a turn's duration, for which a crash holds up the other processes' moves. */
-const TURN_MS_MIN = 1_000;
-const TURN_MS_MAX = 10_000;
+/** How long a turn lasts without a renewal, and so how long a crash holds up the other processes. */
+const TURN_MS = 1_000;
+const RENEWAL_INTERVAL_MS: number = TURN_MS / 3;
+/** Work that takes longer may be stuck, and loses its turn. */
+const WORK_MS_MAX = 10_000;
+/** An event loop that delays this many renewals in a row is slow, rather than briefly stalled. */
+const LATE_RENEWALS = 3;
 
 interface Pending {
   readonly result: Promise<unknown>;
@@ -27,8 +31,8 @@ export class ArchiveLock {
   private readonly process = randomUUID();
   private readonly pending = new Map<() => Promise<unknown>, Pending>();
   private isRunning = false;
-  /** Adapts to this process's speed, so that a slow one loses only a few turns. */
-  private duration = TURN_MS_MIN;
+  /** When the work of the current turn began. */
+  private workingSince: number | undefined;
 
   constructor(connection: QueueConnection) {
     this.connection = connection;
@@ -48,6 +52,7 @@ export class ArchiveLock {
   private async runAll(): Promise<void> {
     this.isRunning = true;
     while (this.pending.size > 0) {
+      const renewals = this.startRenewals();
       try {
         await this.acquire();
         await this.runSome();
@@ -55,10 +60,30 @@ export class ArchiveLock {
         for (const { reject } of this.pending.values()) reject(error);
         this.pending.clear();
       }
+      clearInterval(renewals);
+      this.workingSince = undefined;
       // Not awaited: the next request is ordered after it, and otherwise the turn expires.
       void this.request(0).catch(() => {});
     }
     this.isRunning = false;
+  }
+
+  /**
+   * Repeats the request while this process waits or works, because its turn may begin before it
+   * knows. No renewal waits for a reply, so a slow link needs no longer turn. A slow event loop does.
+   */
+  private startRenewals(): NodeJS.Timeout {
+    const gaps: number[] = new Array(LATE_RENEWALS).fill(0);
+    let renewedAt = performance.now();
+    return setInterval(() => {
+      const now = performance.now();
+      gaps.shift();
+      gaps.push(now - renewedAt);
+      renewedAt = now;
+      if (now - (this.workingSince ?? now) > WORK_MS_MAX) return;
+      const duration = Math.min(WORK_MS_MAX, Math.max(TURN_MS, Math.ceil(2 * Math.min(...gaps))));
+      void this.request(duration).catch(() => {});
+    }, RENEWAL_INTERVAL_MS).unref();
   }
 
   /** Each repetition follows the expiry of a turn, so this process is one place closer or slow. */
@@ -69,26 +94,21 @@ export class ArchiveLock {
     const isOver = (view: unknown): boolean => waitOf(view) <= 0;
     for (;;) {
       // A head without an archive answers `null`.
-      if (!(await this.request(this.duration))) return;
+      if (!(await this.request(TURN_MS))) return;
       const view = await connection.keyspace.waitFor(HEAD_KEY, query, isOver, { interval: waitOf });
       if (waitOf(view) !== ASK_AGAIN) return;
-      this.allowFor(this.duration);
     }
   }
 
-  /** Starts no work after the first quarter of the turn, so that it can finish in time. */
+  /** Starts no work after a quarter of a turn, since other processes may be waiting. */
   private async runSome(): Promise<void> {
     const since = performance.now();
+    this.workingSince = since;
     for (const [work, { resolve, reject }] of this.pending) {
       this.pending.delete(work);
       await work().then(resolve, reject);
-      if (performance.now() - since > TURN_MS_MIN / 4) break;
+      if (performance.now() - since > TURN_MS / 4) break;
     }
-    this.allowFor(performance.now() - since);
-  }
-
-  private allowFor(milliseconds: number): void {
-    this.duration = Math.min(TURN_MS_MAX, Math.max(TURN_MS_MIN, Math.ceil(2 * milliseconds)));
   }
 
   private request(duration: number): Promise<number | null> {

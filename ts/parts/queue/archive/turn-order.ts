@@ -1,10 +1,10 @@
 /**
  * The head's side of `ArchiveLock`: the FIFO list of processes that want to change the archive. The first
- * has the turn, and loses it after the time that it asked for, because it may have crashed.
+ * has the turn, and loses it unless it repeats its request in time, because it may have crashed.
  */
 import type { ArchiveState } from "../state.ts";
 
-/** Joins the list, or leaves it if `duration` is 0. */
+/** Joins the list or renews a place in it, or leaves it if `duration` is 0. */
 export interface TurnRequest {
   readonly process: string;
   readonly duration: number;
@@ -17,10 +17,14 @@ export const ASK_AGAIN = -1;
 export function requestTurn(archive: ArchiveState, request: TurnRequest, now: number): number {
   const { process, duration } = request;
   const before = archive.turns ?? [];
-  const valid = isTurnTaken(archive, now) ? before : before.slice(1);
-  const turns = valid.filter(([other]) => duration > 0 || other !== process);
-  if (duration > 0 && !turns.some(([other]) => other === process)) turns.push([process, duration]);
-  if (turns[0] !== before[0] || turns[0]?.[0] === process) archive.turnSince = now;
+  const holder = before[0]?.[0];
+  // A renewal may have waited for the holder's own move, which locks the head.
+  const turns = before.slice(isTurnTaken(archive, now) || holder === process ? 0 : 1);
+  const place = turns.findIndex(([other]) => other === process);
+  if (duration > 0) turns[place < 0 ? turns.length : place] = [process, duration];
+  else if (place >= 0) turns.splice(place, 1);
+  const first = turns[0]?.[0];
+  if (first !== holder || first === process) archive.turnSince = now;
   archive.turns = turns;
   return turnWait(archive, process, now);
 }
