@@ -37,12 +37,22 @@ export interface CallSettings {
   readonly place?: HashRoute;
   /** Marks internal work, such as a split or a scan, which is exempt from load shedding. */
   readonly isOwn?: true;
+  /** Marks one of the many commands of a call. */
+  readonly burst?: Burst;
   /** Marks a query that waited in `SlowQueries`. Later queues admit it and pause its timeout. */
   readonly hasWaited?: true;
   /** Internal: what is left of the total timeout, if the call has waited before its first attempt. */
   readonly leftMs?: number;
   /** Internal: sends a scan to a snapshot instead of the shards' leaders. */
   readonly snapshot?: PinnedReads;
+}
+
+/** Shared by the many commands of one call, which are all on one keyspace. See `ManyCommands`. */
+export interface Burst {
+  /** Whether they can give keys new terms, which a unique index has to check. */
+  readonly mayGainTerms: boolean;
+  /** Whether only some are in flight at a time. The others then miss the engine's path for puts. */
+  isPaced: boolean;
 }
 
 /** The shards that are pinned for one run of a snapshot's callback. */

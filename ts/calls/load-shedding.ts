@@ -46,7 +46,7 @@ export class QueueDelayLimit {
   /** The cap for `call` in milliseconds, or the lowest cap if no call is given. */
   at(now: number, call?: CallSettings): number {
     let least = Number.POSITIVE_INFINITY;
-    if (this.overruns.size === 0 || call?.isOwn) return least;
+    if (this.overruns.size === 0 || call?.isOwn || call?.burst !== undefined) return least;
     for (const [magnitude, overrun] of this.overruns) {
       const allowed = Math.max(
         WAIT_MS_MIN,

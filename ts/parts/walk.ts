@@ -1,4 +1,5 @@
 /** Runs an operation on many keys with bounded concurrency. */
+import { readAll } from "../base/flow/read-all.ts";
 
 /** The batch size for a stream of keys. */
 const STREAM_BATCH_KEYS = 100;
@@ -10,12 +11,7 @@ export async function mapInBatches<Key, Found>(
   given: readonly Key[],
   read: (key: Key) => Promise<Found>,
 ): Promise<Found[]> {
-  const keys = given.slice();
-  const all: Found[] = [];
-  for (let from = 0; from < keys.length; from += LIST_BATCH_KEYS) {
-    all.push(...(await Promise.all(keys.slice(from, from + LIST_BATCH_KEYS).map(read))));
-  }
-  return all;
+  return readAll(given.slice(), LIST_BATCH_KEYS, read);
 }
 
 /** Yields each key with the result of `read`, skipping `undefined` results. */

@@ -6,6 +6,7 @@ import type { Host } from "../../replica/host/host.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { TransactionPeers } from "../../shard/leader/shard-context.ts";
 import { LoadedValues } from "../../shard/leader/transactions/loaded-values.ts";
+import { CheckWindow } from "../../shard/leader/unique/check-window.ts";
 import {
   DONE,
   ELSEWHERE,
@@ -54,6 +55,7 @@ export class TransactionRouter implements TransactionPeers {
   private readonly channel: TransactionChannel;
   /** The searches for leaders that are in flight, by group. A burst shares one. */
   private readonly searches = new Map<number, Promise<number>>();
+  private readonly checkWindows = new Map<string, CheckWindow>();
 
   constructor(context: RouterContext) {
     const { node, incarnation } = context.engine.identity();
@@ -86,6 +88,13 @@ export class TransactionRouter implements TransactionPeers {
   probe(writer: string, gains: readonly Gain[]): Promise<Finding[]> {
     const { keyspace } = this.context;
     return probeShards({ keyspace, sendToOwner: this.sendToOwner.bind(this) }, writer, gains);
+  }
+
+  checkWindow(keyspace: string): CheckWindow {
+    return this.checkWindows.getOrInsertComputed(
+      keyspace,
+      () => new CheckWindow(() => this.context.keyspace(keyspace)?.shards.length ?? 1),
+    );
   }
 
   /** Sends a request of about `bytes` to a group's leader. Never rejects. */

@@ -19,6 +19,7 @@ import type { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Put } from "../../shard/module/module.ts";
 import {
   asError,
+  type Burst,
   type CallSettings,
   type ClientContext,
   callError,
@@ -40,6 +41,7 @@ import {
   slowRequest,
 } from "./in-flight.ts";
 import { Lanes } from "./lanes.ts";
+import { ManyCommands } from "./many-commands.ts";
 import { readPutAnswers } from "./puts.ts";
 import { type CommandBuffer, laneName, Outbox, Requests, type Resolve } from "./requests.ts";
 import { BurstProgress, RetryBatcher, RetryPolicy } from "./retries.ts";
@@ -109,6 +111,10 @@ export class CommandSender {
   private readonly retries: RetryBatcher;
   private readonly cancellations: Cancellations;
   private readonly bursts: BurstProgress;
+  private readonly many = new ManyCommands({
+    now: () => this.clock.now(),
+    release: (state) => this.retryPolicy.resend(state),
+  });
   private readonly retryPolicy: RetryPolicy;
   private closed: RaftKVError | undefined;
   private readonly batcher = new Batcher(
@@ -127,6 +133,7 @@ export class CommandSender {
         (this.lanes.empty || !this.lanes.has(laneName(route, key.identity))) &&
         !this.encoding &&
         this.closed === undefined,
+      isFull: (settings) => this.many.isFull(settings.burst),
       add: (call, settings) => this.addLocal(call, settings),
       settled: (request, result) => this.settled(request, result),
       refused: (request, reason, unknown) => this.refused(request, reason, unknown),
@@ -149,7 +156,7 @@ export class CommandSender {
       clock,
       reject: (state) => this.retryPolicy.shed(state),
     });
-    this.bursts = new BurstProgress(pending, clock, context);
+    this.bursts = new BurstProgress(pending, clock, context, this.many);
     const shared = { requests, lanes, pending, retries, clock, metrics, bursts: this.bursts };
     this.retryPolicy = new RetryPolicy(
       { ...shared, cancellations: this.cancellations, stamps: this.stamps },
@@ -216,8 +223,9 @@ export class CommandSender {
     }
     const promise = new Promise<unknown>(capture);
     const resolve = isFirst && isOnKey ? this.metrics.timed(captured, route) : captured;
-    if (!this.lanes.empty && this.lanes.has(buffer.lane(buffer.last))) {
-      this.addToLane(buffer, resolve, call);
+    const isHeld = this.many.isFull(call.burst);
+    if (isHeld || (!this.lanes.empty && this.lanes.has(buffer.lane(buffer.last)))) {
+      this.addToLane(buffer, resolve, call, isHeld);
       return promise;
     }
     this.addFast(buffer, resolve, call);
@@ -439,7 +447,20 @@ export class CommandSender {
   /** Registers the buffer's last request. */
   private addFast(buffer: CommandBuffer, resolve: Resolve, call: CallSettings): void {
     if (call !== DEFAULT_CALL) buffer.setSettings(call);
-    this.requests.add(call.signal === undefined ? resolve : this.abortable(resolve, call.signal));
+    this.requests.add(call === DEFAULT_CALL ? resolve : this.resolverOf(buffer, resolve, call));
+  }
+
+  /** The resolver of the buffer's last request, which serves its signal and its burst. */
+  private resolverOf(
+    buffer: CommandBuffer,
+    given: Resolve,
+    call: CallSettings,
+    isHeld = false,
+  ): Resolve {
+    const { signal, burst } = call;
+    const resolve = signal === undefined ? given : this.abortable(given, signal);
+    if (burst === undefined || isHeld) return resolve;
+    return this.many.add(burst, buffer.route(buffer.last), buffer.last, resolve);
   }
 
   /** Wraps the next request's resolver so that `signal` can abort the request. */
@@ -460,9 +481,15 @@ export class CommandSender {
   }
 
   /** Moves the buffer's last request to its lane. */
-  private addToLane(buffer: CommandBuffer, given: Resolve, call: CallSettings): void {
-    const resolve = call.signal === undefined ? given : this.abortable(given, call.signal);
+  private addToLane(
+    buffer: CommandBuffer,
+    given: Resolve,
+    call: CallSettings,
+    isHeld: boolean,
+  ): void {
+    const resolve = this.resolverOf(buffer, given, call, isHeld);
     const state = slowRequest(buffer.last, buffer, resolve, call, this.clock.now());
+    if (isHeld) this.many.hold(call.burst as Burst, state);
     this.requests.addSlow(state);
     this.lanes.enter(state);
     this.retryPolicy.queueInLane(state);
@@ -500,11 +527,13 @@ export class CommandSender {
     this.outbox.reclaim(this.requests.ringTail);
     this.outbox.dropSettled(this.requests);
     this.retries.abandoned.forget(this.requests.acknowledged(), this.requests.next);
+    this.many.forget(this.requests.acknowledged());
     this.retryPolicy.checkTimeLimits(now);
     this.cancellations.flush(now);
     if (this.inFlight > 0) return;
     this.clock.stop();
     this.bursts.progressAt.clear();
+    this.many.clear();
     this.retryPolicy.waitingBytes.reset();
   }
 }
@@ -518,6 +547,8 @@ type RequestNumbers = Pick<
 export interface LocalCallsContext {
   /** Whether a command may start now, with no earlier request queued on its key. */
   isFree(route: number, key: CachedKey): boolean;
+  /** Whether the command has to wait for others of its burst. */
+  isFull(settings: CallSettings): boolean;
   /** Registers a command under the next request number. */
   add(call: Call, settings: CallSettings): Promise<unknown>;
   settled(request: number, result: Result): void;
@@ -595,6 +626,7 @@ export class LocalCalls implements Callers {
     settings: CallSettings,
   ): Promise<unknown> | null {
     if (!this.isNext(route, key)) return null;
+    if (settings.burst !== undefined && this.context.isFull(settings)) return null;
     const request = this.requests.next;
     const among = this.requests.inFlight + HELD_SHARES_MIN;
     const bytesMax = Math.max(HELD_BYTES_SHARED / among, HELD_BYTES_MIN) | 0;

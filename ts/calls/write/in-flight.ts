@@ -34,7 +34,7 @@ export interface SlowRequest {
   route: number;
   /** See `laneName`. */
   readonly lane: string;
-  readonly resolve: Resolve;
+  resolve: Resolve;
   readonly call: CallSettings;
   /** The start and the overall deadline, on the client's clock. */
   readonly since: number;
@@ -50,6 +50,8 @@ export interface SlowRequest {
   waiting: boolean;
   /** Whether it waits for predecessors on its key instead of a timer. */
   isQueued: boolean;
+  /** Whether it is queued until `ManyCommands` releases it. */
+  isHeld: boolean;
   /** Whether it is in flight and blocks later requests on its key. */
   fenced: boolean;
   /** The cached destination, and whether `Cancellations` has cancelled the request. */
@@ -87,6 +89,7 @@ export function slowRequest(
     deadline: since + call.timeout,
     waiting: false,
     isQueued: false,
+    isHeld: false,
     fenced: false,
     group: null,
     isCancelled: false,
@@ -99,7 +102,8 @@ export function slowRequest(
 export function queueInLane(state: SlowRequest, now: number): void {
   state.waiting = true;
   state.isQueued = true;
-  state.deadline = now + totalTimeoutMs(state.call);
+  // The clock steps back when it detects a stall.
+  state.deadline = Math.max(state.until, now + totalTimeoutMs(state.call));
 }
 
 /** Ends the wait of a request that is about to be sent again. */

@@ -110,7 +110,7 @@ export class Lanes {
     const { inFlight, waiting } = lane;
     const route = waiting.first?.route;
     const sent: SlowRequest[] = [];
-    for (let one = waiting.first; one?.isQueued; one = waiting.first) {
+    for (let one = waiting.first; one?.isQueued && !one.isHeld; one = waiting.first) {
       if (one.route !== route || inFlight.lowest < one.request) break;
       waiting.delete(one.request);
       if (sent.push(one) === LANE_PROBES_MAX && lane.isLeaderless) break;

@@ -37,6 +37,7 @@ import {
   startAttempt,
 } from "./in-flight.ts";
 import type { Lanes } from "./lanes.ts";
+import type { ManyCommands } from "./many-commands.ts";
 import {
   groupRoute,
   type Requests,
@@ -281,8 +282,12 @@ export class RetryPolicy {
       case "BAD_STAMP":
         this.badStamp(state, currentStampIn(refusal));
         return;
-      default:
-        this.fail(state, this.errorOf(state, refusal));
+      default: {
+        const error = this.errorOf(state, refusal);
+        // That code reports an outage.
+        if (error.code !== "SHARD_BUSY") this.bursts.many.refused(state);
+        this.fail(state, error);
+      }
     }
   }
 
@@ -483,17 +488,25 @@ export class RetryBatcher {
 /**
  * Restarts a request's timeout whenever its shard makes progress on a burst. Executed without
  * yielding, the burst would block the event loop and stop the `CallClock`, so yielding must not
- * cause timeouts. The same applies while another node leads in place of this one.
+ * cause timeouts. The same applies while another node leads in place of this one, and to the
+ * bursts of `ManyCommands` wherever the leader is.
  */
 export class BurstProgress {
   /** The time of the last progress, by group. */
   readonly progressAt: Map<number | null, number> = new Map();
+  readonly many: ManyCommands;
   private readonly pending: InFlightRequests;
   private readonly clock: CallClock;
   private readonly context: ClientContext;
   private ledInPlace: ReadonlySet<number | null> = new Set();
 
-  constructor(pending: InFlightRequests, clock: CallClock, context: ClientContext) {
+  constructor(
+    pending: InFlightRequests,
+    clock: CallClock,
+    context: ClientContext,
+    many: ManyCommands,
+  ) {
+    this.many = many;
     this.pending = pending;
     this.clock = clock;
     this.context = context;
@@ -517,9 +530,11 @@ export class BurstProgress {
 
   /** Extends an expired request if its shard made progress. Returns whether it has time left. */
   prolong(state: SlowRequest, now: number): boolean {
-    if (this.progressAt.size === 0 || state.until > now) return false;
-    const at = this.progressAt.get(this.pending.destination(state));
-    if (at === undefined) return false;
+    if (state.until > now) return false;
+    const { progressAt, pending } = this;
+    const ofShard = progressAt.size === 0 ? undefined : progressAt.get(pending.destination(state));
+    const at = Math.max(ofShard ?? -1, this.many.answeredAt(state) ?? -1);
+    if (at < 0) return false;
     state.until = at + totalTimeoutMs(state.call);
     state.deadline = state.until;
     return state.until > now;

@@ -87,9 +87,21 @@ const COMMAND_NAMES = [
   ...CALL_OPTION_NAMES,
 ] as const satisfies readonly (keyof CommandOptions)[];
 
+/** @internal The options of the many commands of one call, which may wait for each other. */
+export class BurstOptions implements CommandOptions {
+  declare readonly id?: undefined;
+  readonly settings: CallSettings;
+
+  /** @throws `INVALID_OPTION` */
+  constructor(options: CallOptions | undefined, mayGainTerms: boolean) {
+    this.settings = { ...resolveCallOptions(options), burst: { mayGainTerms, isPaced: false } };
+  }
+}
+
 /** Validates a single-value command's options and adds defaults. @throws `INVALID_OPTION` */
 export function resolveCommandOptions(options: CommandOptions | undefined): CallSettings {
   if (options === undefined) return DEFAULT_CALL;
+  if (options instanceof BurstOptions) return options.settings;
   return validateInput("INVALID_OPTION", "The options of a call", () => {
     const settings = complete(options, COMMAND_NAMES);
     return options.id === undefined ? settings : { id: checkedId(options.id), ...settings };

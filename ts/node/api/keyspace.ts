@@ -6,6 +6,7 @@ import { copyKey, type Key } from "../../base/codec/key.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
+import { readAll } from "../../base/flow/read-all.ts";
 import { LIST_ENTRIES_MAX } from "../../base/limits.ts";
 import { checkArguments, invalidOption } from "../../base/validation.ts";
 import {
@@ -147,7 +148,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    *
    * @param keys - The keys to read.
    * @param arg - The argument for the module's `query`.
-   * @param options - As for `query`. The timeout applies to each read.
+   * @param options - As for `query`. The timeout applies to each batch of reads.
    * @returns The results in the order of `keys`, with `undefined` for missing keys.
    * @throws `INVALID_OPTION` if `keys` is not an array; otherwise as `query`.
    */
@@ -168,19 +169,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     } catch (error) {
       return refuse(error);
     }
-    // The first batch is read at once. The caller may change its input before the others are.
-    const wanted = keys.map((key, at) => (at < READS_IN_FLIGHT_MAX ? key : copyOptions(key)));
-    const call = wanted.length > READS_IN_FLIGHT_MAX ? copyOptions(options) : options;
+    // The caller may change its input before a key is read, or read again.
+    const [wanted, call] = [keys.map((key) => copyOptions(key)), copyOptions(options)];
     // An oversized argument is refused once, instead of being encoded for each key.
     const argument = copyQuery(arg);
-    const answers: (QueryRet | undefined)[] = [];
-    for (let at = 0; at < wanted.length; at += READS_IN_FLIGHT_MAX) {
-      const batch = wanted.slice(at, at + READS_IN_FLIGHT_MAX);
-      answers.push(
-        ...(await Promise.all(Array.from(batch, (key) => this.query(key, argument, call)))),
-      );
-    }
-    return answers;
+    return readAll(wanted, READS_IN_FLIGHT_MAX, (key) => this.query(key, argument, call));
   }
 
   /**
@@ -296,6 +289,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
       if (local === undefined) return this.sendLater(key, arg, call);
       const { number, checks } = local;
       checks?.commands.check(arg);
+      if (call.burst?.mayGainTerms) call.burst.isPaced = local.hasUniqueIndex;
       const { client } = this.endpoint.gateway().core;
       // The engine would apply a put even if the name now belongs to another kind of keyspace.
       const mayPut = call.id === undefined && !local.predatesRemoval;

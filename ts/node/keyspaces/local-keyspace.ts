@@ -1,9 +1,11 @@
 /** One keyspace on a node: its bound module, local shards and cached keys. */
+
 import { createHash } from "node:crypto";
 import { type Key, keyIdentity, writeKey } from "../../base/codec/key.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import type { RaftKVError } from "../../base/errors.ts";
 import { type KeyspaceReplica, Queries } from "../../calls/read/queries.ts";
+import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { isTransfer } from "../../cluster/directory/workflow.ts";
 import { callChecks } from "../../config/options/define-value.ts";
@@ -97,6 +99,10 @@ export class LocalKeyspace implements KeyspaceReplica {
     this.absence = () => registry.absenceOf(this);
     this.queries = new Queries(core.replicas, core.engine, core.reads, this, core.client.metrics);
     if (registry.holdsLeases) this.queries.holdLeases(heapOf(core), this.followers);
+  }
+
+  get hasUniqueIndex(): boolean {
+    return this.entry !== undefined && indexesOf(this.entry).indexes.some(({ unique }) => unique);
   }
 
   /**

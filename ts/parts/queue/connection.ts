@@ -1,4 +1,5 @@
 /** The calls that a process makes on a queue's keyspace. */
+import { readAll } from "../../base/flow/read-all.ts";
 import {
   type Keyspace,
   type ListEntry,
@@ -43,6 +44,8 @@ export const TERMINAL_CODES: ReadonlySet<string> = new Set([
 const QUEUE_LEVEL = 4;
 /** The pause after a failure to pack. */
 const PACKING_RETRY_MS = 1_000;
+/** A batch of reads covers the keys of one move. */
+export const READS_IN_FLIGHT_MAX = 1_000;
 
 /** Typed access to the head and the other keys of a queue. */
 export class QueueConnection {
@@ -76,6 +79,11 @@ export class QueueConnection {
   /** Queries a key, by default the head. Returns `undefined` if it does not exist. */
   query<Answer>(query: QueueQuery, key: QueueKey = HEAD_KEY): Promise<Answer | undefined> {
     return this.keyspace.query(key, query) as Promise<Answer | undefined>;
+  }
+
+  /** Queries many keys. */
+  queryAll<Answer>(query: QueueQuery, keys: readonly QueueKey[]): Promise<(Answer | undefined)[]> {
+    return readAll(keys, READS_IN_FLIGHT_MAX, (key) => this.query<Answer>(query, key));
   }
 
   /** Reads the head. Returns `undefined` if it does not exist. */

@@ -1,6 +1,7 @@
 /** The plain key-value store. */
 
 import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
+import { BurstOptions } from "../../config/options/call-options.ts";
 import { Snapshot } from "../../node/api/snapshot.ts";
 import type {
   AtomicOperation,
@@ -633,7 +634,8 @@ export class Store<Value = unknown> implements AsyncDisposable {
     call: CommandOptions | undefined,
   ): Promise<unknown[]> {
     for (const [key, command] of writes) checkCommand(key, command);
-    return allWritten(writes.map(([key, command]) => this.keyspace.command(key, command, call)));
+    const burst = new BurstOptions(call, writes[0]?.[1].type === "set");
+    return allWritten(writes.map(([key, command]) => this.keyspace.command(key, command, burst)));
   }
 
   private send<T>(key: Key, command: StoreCommand, call: CommandOptions | undefined): Promise<T> {

@@ -243,6 +243,7 @@ export class Leadership {
       barrier: async () => void (await this.logAlone(() => undefined, false)),
       hasIntentBefore: (epoch) => this.transactions.hasIntentBefore(epoch),
       isPaused: () => this.transactions.isInBackupCut,
+      window: () => transactionPeers.checkWindow(shard.keyspace),
       probe: (writer, gains) => transactionPeers.probe(writer, gains),
     });
   }

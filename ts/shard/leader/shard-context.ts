@@ -13,6 +13,7 @@ import type {
 import type { Finding, Gain } from "../protocol/unique-terms.ts";
 import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
+import type { CheckWindow } from "./unique/check-window.ts";
 import type { IdSettings } from "./write/shard-ids.ts";
 
 /** The node's holding area for payloads that are too large for one message. */
@@ -31,6 +32,7 @@ export interface TransactionPeers {
   ): Promise<TransactionReply>;
   /** Asks all shards of their keyspaces about unique terms. Never rejects. */
   probe(writer: string, gains: readonly Gain[]): Promise<Finding[]>;
+  checkWindow(keyspace: string): CheckWindow;
   readonly metrics: { recoveries: number };
   readonly loadedValues: LoadedValues;
 }

@@ -2,9 +2,12 @@
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { TransactionRouter } from "../../../../ts/calls/transactions/router.ts";
+import { PACED_COMMANDS_MAX } from "../../../../ts/calls/write/many-commands.ts";
 import { defineModel, openStore, type RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
 import { Listing } from "../../../../ts/node/keyspaces/listing.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
+import { PROBES_MAX } from "../../../../ts/shard/leader/unique/check-window.ts";
+import { CheckedBatches } from "../../../../ts/shard/leader/unique/checked-batches.ts";
 import { UniqueTerms } from "../../../../ts/shard/leader/unique/unique-terms.ts";
 import { FINDING } from "../../../../ts/shard/protocol/unique-terms.ts";
 import { createTestCluster, type TestCluster } from "../../../../ts/tools/testing/index.ts";
@@ -322,6 +325,62 @@ it("checks the puts of a client that knows of no index", async () => {
   const added = await openAccounts(client, "added-by-the-client");
   await added.set("ada", { email: "ada@" });
   await expect(added.set("bob", { email: "ada@" })).rejects.toMatchObject(VIOLATION);
+});
+
+it.each(["member", "client"])("paces a large setMany of a %s, in call order", async (caller) => {
+  const { member, seeds } = await startMembers(1);
+  await openAccounts(member);
+  const store = await openAccounts(caller === "member" ? member : await newClient(seeds));
+  const count = 2 * PACED_COMMANDS_MAX;
+  const most = { checks: 0, probes: 0 };
+  const now = { ...most };
+  const track = (name: keyof typeof now, change: number) => {
+    now[name] += change;
+    most[name] = Math.max(most[name], now[name]);
+  };
+  const [{ check }, { probe }] = [CheckedBatches.prototype, TransactionRouter.prototype];
+  onTestFinished(() => void vi.restoreAllMocks());
+  vi.spyOn(CheckedBatches.prototype, "check").mockImplementation(function (
+    this: CheckedBatches,
+    key,
+    then,
+  ) {
+    track("checks", 1);
+    check.call(this, key, (verdict) => {
+      track("checks", -1);
+      then(verdict);
+    });
+  });
+  vi.spyOn(TransactionRouter.prototype, "probe").mockImplementation(function (
+    this: TransactionRouter,
+    ...args
+  ) {
+    track("probes", FOUR_SHARDS.maxShards);
+    return probe.apply(this, args).finally(() => track("probes", -FOUR_SHARDS.maxShards));
+  });
+  const entries = range(0, count).map((at) => [at, { email: `${at}@` }] as const);
+  await store.set("first", { email: `${count - 3}@` });
+  const failure = store.setMany(entries).catch((error: unknown) => error);
+  const later = [
+    store.delete(count - 1),
+    store
+      .atomic()
+      .set(count - 2, { email: "later@" })
+      .commit(),
+  ];
+  Object.assign(entries[count - 4]![1], { email: "changed@" });
+  const outcomes = range(0, count).map((at) => (at === count - 3 ? "not applied" : "applied"));
+  expect(await failure).toMatchObject({ code: "UNIQUE_VIOLATION", outcomes });
+  expect(await Promise.all(later)).toMatchObject([true, { ok: true }]);
+  expect(await store.getMany(range(count - 4, count))).toEqual([
+    { email: `${count - 4}@` },
+    undefined,
+    { email: "later@" },
+    undefined,
+  ]);
+  expect(most.checks).toBeLessThanOrEqual(PACED_COMMANDS_MAX);
+  // The transaction's probes do not pass through the window.
+  expect(most.probes).toBeLessThanOrEqual(PROBES_MAX + FOUR_SHARDS.maxShards);
 });
 
 it("reports the duplicates among existing keys, and refuses new ones meanwhile", async () => {

@@ -94,6 +94,7 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     transactionPeers: {
       sendToOwner: () => expect.unreachable(),
       probe: () => expect.unreachable(),
+      checkWindow: () => expect.unreachable(),
       metrics: { recoveries: 0 },
       loadedValues: new LoadedValues(),
     },

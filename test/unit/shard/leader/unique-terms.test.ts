@@ -3,6 +3,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { keyIdentity } from "../../../../ts/base/codec/key.ts";
 import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
+import { CheckWindow } from "../../../../ts/shard/leader/unique/check-window.ts";
 import {
   CheckedBatches,
   type Verdict,
@@ -20,6 +21,7 @@ const VALUE = { email: "ada@" };
 
 /** The leader of a shard without keys. `ask` probes it for a key of another shard. */
 function leaderWith(overrides: Partial<UniqueTermsContext> = {}) {
+  const window = new CheckWindow(() => 1);
   const unique = new UniqueTerms({
     keyspace: "users",
     owns: (hash) => hash < END,
@@ -28,6 +30,7 @@ function leaderWith(overrides: Partial<UniqueTermsContext> = {}) {
     barrier: async () => undefined,
     hasIntentBefore: () => false,
     isPaused: () => false,
+    window: () => window,
     probe: async () => [FINDING.free],
     ...overrides,
   });

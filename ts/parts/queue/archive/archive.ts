@@ -184,9 +184,9 @@ export class Archive {
   }
 
   /** Reads segments. */
-  read(keys: readonly SegmentKey[]): Promise<(Segment | undefined)[]> {
-    const read = (key: SegmentKey) => this.connection.query<Archived>("value", key);
-    return Promise.all(keys.map(async (key) => (await read(key))?.segment));
+  async read(keys: readonly SegmentKey[]): Promise<(Segment | undefined)[]> {
+    const found = await this.connection.queryAll<Archived>("value", keys);
+    return found.map((value) => value?.segment);
   }
 
   /** Returns those custom ids that belong to an archived job, or to one that completed recently. */
@@ -200,7 +200,7 @@ export class Archive {
 
   /** Like `takenIds`, but never writes, so it may be outdated during a restore. */
   async findIds(ids: readonly string[]): Promise<string[]> {
-    const found = await Promise.all(ids.map((id) => this.connection.query("summary", idKey(id))));
+    const found = await this.connection.queryAll("summary", ids.map(idKey));
     return ids.filter((_, at) => found[at] !== undefined);
   }
 

@@ -6,8 +6,9 @@
 
 import { randomUUID } from "node:crypto";
 import { pause } from "../../../base/flow/deadline.ts";
+import { readAll } from "../../../base/flow/read-all.ts";
 import { RaftKVError } from "../../../node/core-api.ts";
-import { type QueueConnection, TERMINAL_CODES } from "../connection.ts";
+import { type QueueConnection, READS_IN_FLIGHT_MAX, TERMINAL_CODES } from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
 import { type JobOptions, newJob, unpackJob } from "../job.ts";
 import { bytesOf } from "../record.ts";
@@ -194,8 +195,7 @@ export class Inbox {
       }
       return owned;
     }
-    const find = (id: string) => this.connection.query("summary", inboxKeyOf(id));
-    const found = await Promise.all(ids.map(find));
+    const found = await this.connection.queryAll("summary", ids.map(inboxKeyOf));
     return new Set(ids.filter((_, at) => found[at] !== undefined));
   }
 
@@ -222,7 +222,9 @@ export class Inbox {
 
   /** Returns those ids that are in use in the head or in the archive. */
   private async takenIds(ids: readonly string[]): Promise<string[]> {
-    const views = await Promise.all(ids.map((id) => this.connection.view({ view: "state", id })));
+    const views = await readAll(ids, READS_IN_FLIGHT_MAX, (id) =>
+      this.connection.view({ view: "state", id }),
+    );
     const inHead = ids.filter((_, at) => views[at]?.state !== undefined);
     const hasArchivedIds = views.some((view) => view !== undefined && view.idsVersion !== 0);
     return hasArchivedIds ? [...inHead, ...(await this.archive.findIds(ids))] : inHead;
@@ -282,7 +284,7 @@ export class Inbox {
       // Another process may have moved the job, and a newer one may have the key.
       return value !== undefined && (value.place ?? key)[3] === place[3] ? [{ key, value }] : [];
     };
-    const found = (await Promise.all(first.map(read))).flat();
+    const found = (await readAll(first, READS_IN_FLIGHT_MAX, read)).flat();
     if (found.length > 0) {
       const jobs = found.map(({ value: { job, addedAt } }) => ({ job, addedAt }));
       const taken = new Set(view.idsVersion === 0 ? [] : await archive.takenIds(jobs.map(idOf)));

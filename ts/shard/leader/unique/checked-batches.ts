@@ -15,13 +15,17 @@ import {
   uniqueUnchecked,
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
+import { CHECK_MS_MAX, type CheckWindow } from "./check-window.ts";
 import { type Losses, type Marks, NO_LOSSES } from "./term-marks.ts";
 import type { UniqueTerms } from "./unique-terms.ts";
 
-/** How long a command's check is repeated. It outlasts an election, but not the default timeout. */
-const CHECK_MS_MAX = 4_000;
-/** The same for a bulk step, which blocks its shard meanwhile. */
+/** How long a bulk step's check is repeated. The step blocks its shard meanwhile. */
 const BULK_CHECK_MS_MAX = 1_000;
+/**
+ * Added to the wait for a round's replies for each gain, since repeating a large probe cannot make it
+ * faster. The channel gives up on an unresponsive node by itself.
+ */
+const GAIN_MS = 10;
 /** The gains at which a batch takes no more commands. */
 const BATCH_GAINS_MAX = 256;
 const BACKOFF = new Backoff(2, 200);
@@ -157,14 +161,14 @@ export class CheckedBatches {
 
   /** Checks a key's batch, which stays sealed until `then` runs. */
   check(key: CachedKey, then: (verdict: Verdict) => void): void {
-    this.start([key], NO_LOSSES, CHECK_MS_MAX, then);
+    this.start([key], NO_LOSSES, this.context.unique.window, then);
   }
 
   /** Like `check`, for a bulk step. Returns `false` if it needs no check. */
   checkBulk(keys: readonly CachedKey[], then: (verdict: Verdict) => void): boolean {
     const { losses, hasGains } = this;
     if (losses.size > 0) this.losses = new Map();
-    if (hasGains) this.start(keys, losses, BULK_CHECK_MS_MAX, then);
+    if (hasGains) this.start(keys, losses, null, then);
     return hasGains;
   }
 
@@ -184,10 +188,11 @@ export class CheckedBatches {
     this.marks.clear();
   }
 
+  /** A bulk step has no `window`: its shard runs nothing else, so it must not queue. */
   private start(
     keys: readonly CachedKey[],
     losses: Losses,
-    timeoutMs: number,
+    window: CheckWindow | null,
     then: (verdict: Verdict) => void,
   ): void {
     const { generation, context } = this;
@@ -199,7 +204,7 @@ export class CheckedBatches {
       this.checking.add(key);
       key.state = "sealed";
     }
-    void this.decide(keys[0] as CachedKey, gains, losses, timeoutMs).then((verdict) => {
+    void this.decide(keys[0] as CachedKey, gains, losses, window).then((verdict) => {
       if (generation !== this.generation) return;
       context.resume(() => {
         for (const key of keys) this.checking.delete(key);
@@ -216,39 +221,59 @@ export class CheckedBatches {
     first: CachedKey,
     gains: readonly KeyGain[],
     losses: Losses,
-    timeoutMs: number,
+    window: CheckWindow | null,
   ): Promise<Verdict> {
-    const { unique, name } = this.context;
+    const { unique } = this.context;
     const { epoch } = unique;
-    const own = gains.map(([, gain]) => gain);
+    const timeoutMs = window === null ? BULK_CHECK_MS_MAX : CHECK_MS_MAX;
     const deadline = new Deadline(timeoutMs);
     for (let retries = 0; epoch === unique.epoch; retries++) {
-      // A late probe of an earlier round must not pass for this round's.
-      const writer = `${name}/${++this.writers}`;
-      this.marks.set(first, unique.mark(writer, own, losses));
-      const findings = unique.isBehind
-        ? ENDED
-        : await within(unique.probe(writer, own), timeoutMs, undefined);
-      if (epoch !== unique.epoch) break;
-      const violations = findings === ENDED ? null : violationsOf(gains, findings);
-      if (violations !== null) {
-        const isTaken = (at: number) => findings !== ENDED && findings[at] === FINDING.taken;
-        const refusals = refusalsOf(own, (gain, at) =>
-          isTaken(at) ? uniqueViolation(gain) : null,
-        );
-        return { type: "checked", violations, refusals };
+      const entering = window?.enter(first.first?.sender) ?? true;
+      if (entering !== true) {
+        if (!(await entering)) return timedOut(gains);
+        deadline.skip();
       }
+      const verdict =
+        epoch === unique.epoch ? await this.round(first, gains, losses, timeoutMs) : null;
+      window?.leave(verdict !== null);
+      if (epoch !== unique.epoch) break;
+      if (verdict !== null) return verdict;
       this.ended(first);
-      if (deadline.isOver())
-        return {
-          type: "timedOut",
-          refusal: uniqueUnchecked(own[0]),
-          refusals: refusalsOf(own, uniqueUnchecked),
-        };
+      if (deadline.isOver()) return timedOut(gains);
       await pause(BACKOFF.delayMs(retries));
     }
     return { type: "void" };
   }
+
+  /** Marks the gains and probes all shards once. Returns `null` if that decides nothing. */
+  private async round(
+    first: CachedKey,
+    gains: readonly KeyGain[],
+    losses: Losses,
+    timeoutMs: number,
+  ): Promise<Verdict | null> {
+    const { unique, name } = this.context;
+    const own = gains.map(([, gain]) => gain);
+    // A late probe of an earlier round must not pass for this round's.
+    const writer = `${name}/${++this.writers}`;
+    this.marks.set(first, unique.mark(writer, own, losses));
+    if (unique.isBehind) return null;
+    const waitMs = timeoutMs + GAIN_MS * own.length;
+    const findings = await within(unique.probe(writer, own), waitMs, undefined);
+    if (findings === ENDED) return null;
+    const violations = violationsOf(gains, findings);
+    if (violations === null) return null;
+    const refusals = refusalsOf(own, (gain, at) =>
+      findings[at] === FINDING.taken ? uniqueViolation(gain) : null,
+    );
+    return { type: "checked", violations, refusals };
+  }
+}
+
+function timedOut(gains: readonly KeyGain[]): Verdict {
+  const own = gains.map(([, gain]) => gain);
+  const refusals = refusalsOf(own, uniqueUnchecked);
+  return { type: "timedOut", refusal: uniqueUnchecked(own[0]), refusals };
 }
 
 /** The keys with a taken term, or `null` unless the terms of all other keys are free. */

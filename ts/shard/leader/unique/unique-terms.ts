@@ -17,6 +17,7 @@ import {
   type UniqueTerm,
   uniqueTerm,
 } from "../../protocol/unique-terms.ts";
+import type { CheckWindow } from "./check-window.ts";
 import { Obstacles } from "./obstacles.ts";
 import { type Losses, type Marks, TermMarks } from "./term-marks.ts";
 
@@ -46,6 +47,8 @@ export interface UniqueTermsContext {
   hasIntentBefore(epoch: number): boolean;
   /** Whether a backup is taking its cut, in which no term may move between shards. */
   isPaused(): boolean;
+  /** The window that all of the keyspace's shards on this node share. */
+  window(): CheckWindow;
   /** Probes all shards of the gains' keyspaces. Never rejects. */
   probe(writer: string, gains: readonly Gain[]): Promise<Finding[]>;
 }
@@ -78,6 +81,10 @@ export class UniqueTerms {
 
   get keyspace(): string {
     return this.context.keyspace;
+  }
+
+  get window(): CheckWindow {
+    return this.context.window();
   }
 
   /** The version of the indexes that this node knows. */
