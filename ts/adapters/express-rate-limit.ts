@@ -83,7 +83,6 @@ export class RateLimitStore implements Store {
   async resetAll(): Promise<void> {
     checkArguments(arguments, {
       usage: "store.resetAll()",
-      count: 0,
       remedy: "To reset one client, call resetKey(key).",
       isHandler: true,
     });
@@ -107,6 +106,7 @@ export async function openRateLimitStore(
   name: string,
   options: RateLimitStoreOptions = {},
 ): Promise<RateLimitStore> {
+  checkArguments(arguments, "openRateLimitStore(name, options)");
   checkOptions(options, ["kv", "policy", "prefix"]);
   const { prefix = `${name}:` } = options;
   if (typeof prefix !== "string") throw invalidOption("The option prefix", prefix, "a string");

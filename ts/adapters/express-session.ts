@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from "node:util";
 import { type Session, type SessionData, Store } from "express-session";
 import {
+  checkArguments,
   checkOptions,
   checkSeconds,
   invalidOption,
@@ -299,6 +300,7 @@ export async function openSessionStore(
   name: string,
   options: SessionStoreOptions = {},
 ): Promise<SessionStore> {
+  checkArguments(arguments, "openSessionStore(name, options)");
   checkOptions(options, ["kv", "policy", "ttl", "disableTouch", "localReads"]);
   const { ttl = DAY_S, disableTouch = false, ...others } = options;
   const lifetime = checkSeconds("ttl", ttl);

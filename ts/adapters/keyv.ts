@@ -111,7 +111,6 @@ export class KeyvStore extends EventEmitter {
   async clear(): Promise<void> {
     checkArguments(arguments, {
       usage: "store.clear()",
-      count: 0,
       remedy: "To clear only some keys, give them a namespace of their own.",
       isHandler: true,
     });
@@ -148,6 +147,7 @@ export async function openKeyvStore(
   name: string,
   options: LocalReadsOptions = {},
 ): Promise<KeyvStore> {
+  checkArguments(arguments, "openKeyvStore(name, options)");
   return new KeyvStore(await openValues(name, options));
 }
 

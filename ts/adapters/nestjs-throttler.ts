@@ -1,6 +1,6 @@
 /** `raft-kv/nestjs-throttler`: storage for `@nestjs/throttler`. */
 import type { ThrottlerStorage } from "@nestjs/throttler";
-import { checkDuration, invalidOption } from "../base/validation.ts";
+import { checkArguments, checkDuration, invalidOption } from "../base/validation.ts";
 import { openPart, type PartOptions } from "../parts/index.ts";
 import { type RequestsKeyspace, throttlerModule } from "../parts/rate-limit/throttler-module.ts";
 
@@ -72,5 +72,6 @@ export async function openThrottlerStore(
   name: string,
   options: PartOptions = {},
 ): Promise<ThrottlerStore> {
+  checkArguments(arguments, "openThrottlerStore(name, options)");
   return new ThrottlerStore(await openPart(name, throttlerModule, options));
 }

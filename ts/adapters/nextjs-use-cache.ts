@@ -2,6 +2,7 @@
 
 import { deserialize, serialize } from "node:v8";
 import { copyOptions } from "../base/copy-options.ts";
+import { checkArguments } from "../base/validation.ts";
 import type { LocalReadsOptions } from "../parts/index.ts";
 import { NextCache, waitBriefly } from "../parts/nextjs/cache.ts";
 
@@ -61,6 +62,7 @@ function recordVersion(seen: SeenVersion[], version: number): void {
  * ```
  */
 export function componentCache(name: string, options: LocalReadsOptions = {}): ComponentCache {
+  checkArguments(arguments, "componentCache(name, options)");
   const cache = new NextCache(name, options);
   const versions = new Map<string, SeenVersion[]>();
   /** The fallback for keys evicted from `versions`. */

@@ -1,7 +1,9 @@
 /** `raft-kv/nextjs`: a Next.js cache handler for pages, routes, `fetch` and images. */
+
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { deserialize, serialize } from "node:v8";
+import { checkArguments } from "../base/validation.ts";
 import type { LocalReadsOptions } from "../parts/index.ts";
 import { isBuilding, NextCache } from "../parts/nextjs/cache.ts";
 import {
@@ -86,6 +88,7 @@ export function pageCache(
 ): new (
   context: PageCacheContext,
 ) => PageCache {
+  checkArguments(arguments, "pageCache(name, options)");
   const cache = new NextCache(name, options);
   const outdated = new Set<string>();
   return class extends PageHandler {

@@ -3,6 +3,7 @@ import { RateLimiterRes, type RateLimiterStoreAbstract } from "rate-limiter-flex
 // @ts-expect-error The package declares this class as one of its exports, but has it only here.
 import StoreAbstract from "rate-limiter-flexible/lib/RateLimiterStoreAbstract.js";
 import {
+  checkArguments,
   checkNotTimestamp,
   invalidOption,
   isPlainObject,
@@ -45,6 +46,7 @@ export async function openRateLimiterClient(
   name: string,
   options: PartOptions = {},
 ): Promise<RateLimiterClient> {
+  checkArguments(arguments, "openRateLimiterClient(name, options)");
   return new RateLimiterClient(await openPart(name, flexibleLimitModule, options));
 }
 

@@ -9,7 +9,13 @@ import {
   type Offset,
   type ServerId,
 } from "socket.io-adapter";
-import { checkDuration, checkOptions, invalidOption, optionError } from "../base/validation.ts";
+import {
+  checkArguments,
+  checkDuration,
+  checkOptions,
+  invalidOption,
+  optionError,
+} from "../base/validation.ts";
 import type { PartOptions } from "../parts/index.ts";
 import { type Messages, openMessages } from "../parts/messages.ts";
 
@@ -89,6 +95,7 @@ export async function openSocketAdapter(
   name: string,
   options: SocketAdapterOptions = {},
 ): Promise<SocketAdapters> {
+  checkArguments(arguments, "openSocketAdapter(name, options)");
   const heartbeats = resolveHeartbeats(options);
   const messages = await openMessages(name, options);
   // Not an arrow function, because socket.io calls it with `new`.

@@ -1,6 +1,6 @@
 /** `raft-kv/unstorage`: a driver for unstorage, and so for Nitro and Nuxt. */
 import type { Driver, StorageMeta, StorageValue } from "unstorage";
-import { checkOptions, checkSeconds } from "../base/validation.ts";
+import { checkArguments, checkOptions, checkSeconds } from "../base/validation.ts";
 import type { LocalReadsOptions } from "../parts/index.ts";
 import { openValues, type Values } from "../parts/values.ts";
 
@@ -96,6 +96,7 @@ export async function openUnstorageDriver(
   name: string,
   options: UnstorageDriverOptions = {},
 ): Promise<UnstorageDriver> {
+  checkArguments(arguments, "openUnstorageDriver(name, options)");
   checkOptions(options, ["kv", "policy", "ttl", "localReads"]);
   lifetimeOf(options.ttl);
   const values = await openValues(name, options, ["ttl"]);

@@ -2,7 +2,8 @@
 
 import { scheduler } from "../base/flow/scheduler.ts";
 import { HASH_END, KEYS_PAGE, TOP_SHARDS_MAX } from "../base/limits.ts";
-import { checkArguments, checkOptions, invalidOption, isRecord } from "../base/validation.ts";
+import { checkOptions, invalidOption, isRecord, optionError } from "../base/validation.ts";
+import { guardArguments } from "../calls/argument-guards.ts";
 import { refuse } from "../calls/call.ts";
 import type { ScheduleStanding } from "../calls/schedules/status.ts";
 import type { RecoveryResult } from "../cluster/recovery/result.ts";
@@ -193,11 +194,6 @@ export class AdminFunctions {
    * @throws `NOT_FOUND` if the node does not exist.
    */
   async safeToStop(node: string): Promise<SafetyView> {
-    checkArguments(arguments, {
-      usage: "admin.safeToStop(node)",
-      count: 1,
-      remedy: "Check and stop one node at a time.",
-    });
     return safeToStop(await this.ports(), requireString("node", node));
   }
 
@@ -213,11 +209,6 @@ export class AdminFunctions {
    * @throws `TIMEOUT` if the split is still in progress.
    */
   async split(shard: string): Promise<MovedShard> {
-    checkArguments(arguments, {
-      usage: "admin.split(shard)",
-      count: 1,
-      remedy: "The split point is chosen automatically.",
-    });
     return splitShard(await this.ports(), requireString("shard", shard));
   }
 
@@ -231,11 +222,6 @@ export class AdminFunctions {
    * @throws `MERGE_IMPOSSIBLE` for a keyspace's first shard, or at `minShards`.
    */
   async merge(shard: string): Promise<MovedShard> {
-    checkArguments(arguments, {
-      usage: "admin.merge(shard)",
-      count: 1,
-      remedy: "The neighbouring shard is chosen automatically.",
-    });
     return mergeShard(await this.ports(), requireString("shard", shard));
   }
 
@@ -284,11 +270,15 @@ export class AdminFunctions {
     options?: { readonly id?: string | undefined },
   ): Promise<Json> {
     const { id, ...others } = isRecord(options) ? options : {};
-    checkArguments([keyspace, key, argument, isRecord(options) ? others : options], {
-      usage: "admin.command(keyspace, key, argument, { id })",
-      count: 3,
-      remedy: "For a timeout or retries, call RaftKV.command().",
-    });
+    if (
+      options != null &&
+      !(isRecord(options) && Object.values(others).every((it) => it === undefined))
+    ) {
+      const usage = "admin.command(keyspace, key, argument, { id })";
+      throw optionError(
+        `${usage} takes no other options. For a timeout or retries, call RaftKV.command().`,
+      );
+    }
     try {
       // Submit synchronously, to preserve call order and capture the argument's current value.
       return await command(
@@ -387,11 +377,6 @@ export class AdminFunctions {
    * @throws `BACKUP_FAILED` if the location cannot be read.
    */
   async restorePoints(location: string): Promise<RestorePoint[]> {
-    checkArguments(arguments, {
-      usage: "admin.restorePoints(location)",
-      count: 1,
-      remedy: "Filter the result to select points.",
-    });
     const storage = await openStorage(requireString("location", location));
     return listPoints(storage).finally(() => storage.close());
   }
@@ -466,6 +451,36 @@ export class AdminFunctions {
     return scheduler.yieldIfDue()?.then(this.activePorts) ?? this.activePorts();
   }
 }
+
+guardArguments(AdminFunctions, "admin", {
+  status: "",
+  nodes: "",
+  groups: "",
+  keyspaces: "",
+  shards: "keyspace",
+  schedules: "keyspace",
+  top: "limit",
+  transferLeader: "group, node",
+  drain: "node, options",
+  safeToStop: { takes: "node", remedy: "Check and stop one node at a time." },
+  split: { takes: "shard", remedy: "The split point is chosen automatically." },
+  merge: { takes: "shard", remedy: "The neighbouring shard is chosen automatically." },
+  verify: "group",
+  get: "keyspace, key",
+  command: "keyspace, key, argument, options",
+  query: {
+    takes: "keyspace, key, argument",
+    remedy: "For a timeout or a stale read, call RaftKV.query().",
+  },
+  keys: "keyspace, options",
+  backup: "directory, options",
+  backupStatus: "directory, options",
+  restorePoints: { takes: "location", remedy: "Filter the result to select points." },
+  restore: "directory, options",
+  abandonRestore: "",
+  recover: "options",
+  sysdump: "",
+});
 
 function requireInteger(name: string, value: unknown, min: number, max: number): number {
   if (Number.isInteger(value) && (value as number) >= min && (value as number) <= max) {

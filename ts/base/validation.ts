@@ -197,8 +197,16 @@ export function rejectOnThrow<T>(call: () => Promise<T>): Promise<T> {
   }
 }
 
-/** Rejects an extra argument that the caller expects to have an effect. @throws `INVALID_OPTION` */
-export function checkArguments(args: ArrayLike<unknown>, signature: Signature): void {
-  const problem = extraArgumentProblem(args, signature);
+/**
+ * Rejects an extra argument that the caller expects to have an effect. A string stands for
+ * `{ usage }`. Methods use `guardArguments` instead.
+ *
+ * @throws `INVALID_OPTION`
+ */
+export function checkArguments(args: ArrayLike<unknown>, given: Signature | string): void {
+  const signature = typeof given === "string" ? { usage: given } : given;
+  const problem = validateInput("INVALID_OPTION", "An argument", () =>
+    extraArgumentProblem(args, signature),
+  );
   if (problem !== null) throw optionError(problem);
 }

@@ -9,6 +9,7 @@ import {
   invalidOption,
   optionError,
 } from "../base/validation.ts";
+import { CLEANUP, guardArguments, throws } from "../calls/argument-guards.ts";
 import { RaftKVError } from "../node/core-api.ts";
 import { describeThrown } from "../shard/module/describe.ts";
 import { type Messages, openMessages } from "./messages.ts";
@@ -58,8 +59,6 @@ export class Channels<Message = unknown> implements AsyncDisposable {
    */
   async publish(channel: string, message: Message): Promise<void> {
     try {
-      const remedy = "Pass the message as one value.";
-      checkArguments(arguments, { usage: "publish(channel, message)", count: 2, remedy });
       this.check(channel);
       if (message === undefined) throw invalidOption("The message", message, "defined, or null");
       const content = encodeWithin(message, MESSAGE_BYTES_MAX);
@@ -117,6 +116,12 @@ export class Channels<Message = unknown> implements AsyncDisposable {
   }
 }
 
+guardArguments(Channels, "channels", {
+  publish: { takes: "channel, message", remedy: "Pass the message as one value." },
+  subscribe: { takes: "channel, listener", fails: throws },
+  close: CLEANUP,
+});
+
 /**
  * Opens a set of channels for publishing and subscribing.
  *
@@ -135,6 +140,7 @@ export async function openChannels<Message = unknown>(
   name: string,
   options: ChannelsOptions = {},
 ): Promise<Channels<Message>> {
+  checkArguments(arguments, "openChannels(name, options)");
   checkOptions(options, ["kv", "policy", "onGap"]);
   const { onGap = () => undefined } = options;
   if (typeof onGap !== "function") throw invalidOption("The option onGap", onGap, "a function");

@@ -1,6 +1,7 @@
 /** Atomic counters. */
 
 import { checkArguments, invalidOption } from "../base/validation.ts";
+import { guardArguments } from "../calls/argument-guards.ts";
 import type { Keyspace } from "../node/core-api.ts";
 import { type Change, countersModule } from "./counters-module.ts";
 import { openPart, type PartOptions } from "./part.ts";
@@ -23,11 +24,6 @@ export class Counters {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async add(name: string, amount = 1): Promise<number> {
-    checkArguments(arguments, {
-      usage: "counters.add(name, amount)",
-      count: 2,
-      remedy: "For a TTL or an idempotency key, use a keyspace of your own.",
-    });
     return this.keyspace.command(name, { add: checkNumber("amount", amount) });
   }
 
@@ -39,11 +35,6 @@ export class Counters {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async set(name: string, value: number): Promise<void> {
-    checkArguments(arguments, {
-      usage: "counters.set(name, value)",
-      count: 2,
-      remedy: "For a TTL or a conditional write, use a keyspace of your own.",
-    });
     await this.keyspace.command(name, { set: checkNumber("value", value) });
   }
 
@@ -59,6 +50,18 @@ export class Counters {
   }
 }
 
+guardArguments(Counters, "counters", {
+  add: {
+    takes: "name, amount",
+    remedy: "For a TTL or an idempotency key, use a keyspace of your own.",
+  },
+  set: {
+    takes: "name, value",
+    remedy: "For a TTL or a conditional write, use a keyspace of your own.",
+  },
+  get: "name",
+});
+
 /**
  * Opens a set of counters shared by all processes.
  *
@@ -73,6 +76,7 @@ export class Counters {
  * ```
  */
 export async function openCounters(name: string, options: PartOptions = {}): Promise<Counters> {
+  checkArguments(arguments, "openCounters(name, options)");
   return new Counters(await openPart(name, countersModule, options));
 }
 

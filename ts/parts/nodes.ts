@@ -1,4 +1,5 @@
 /** Assembles nodes that can run the parts: the default node, and additional ones. */
+import { checkArguments } from "../base/validation.ts";
 import { AdminKeyspace } from "../node/api/admin-keyspace.ts";
 import { Node } from "../node/api/node.ts";
 import { RaftKVFunctions } from "../node/api/raft-kv.ts";
@@ -34,6 +35,7 @@ export const PARTS: Parts = {
  * ```
  */
 export function createNode(options: NodeOptions = {}): RaftKVNode {
+  checkArguments(arguments, "createNode(options)");
   return new Node(new NodeLifecycle(PARTS, options));
 }
 
@@ -54,5 +56,6 @@ export const RaftKV: RaftKVFunctions = defaultNode.kv;
  * @throws `INVALID_OPTION`, or `NOT_INACTIVE` if the node is already active.
  */
 export async function configure(options: NodeOptions): Promise<void> {
+  checkArguments(arguments, "configure(options)");
   defaultLifecycle.configure(options);
 }

@@ -1,6 +1,6 @@
 /** Options and helpers common to all parts. */
 
-import { checkOptions, invalidOption } from "../base/validation.ts";
+import { checkArguments, checkOptions, invalidOption } from "../base/validation.ts";
 import {
   type Keyspace,
   type Policy,
@@ -56,6 +56,7 @@ export async function openPart<Value, K, Command, Ret, Query, QueryRet>(
   options: LocalReadsOptions & Pick<RaftOptions, "ordered" | "indexes">,
   known: readonly string[] = [],
 ): Promise<Keyspace<K, Command, Ret, Query, QueryRet>> {
+  checkArguments(arguments, "openPart(name, module, options, known)");
   checkOptions(options, ["kv", "policy", ...known]);
   const { policy, localReads, ordered, indexes } = options;
   return withKv(options, (kv) =>

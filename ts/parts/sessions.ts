@@ -1,4 +1,5 @@
 /** User sessions. */
+
 import { randomBytes } from "node:crypto";
 import {
   checkArguments,
@@ -9,6 +10,7 @@ import {
   isPlainObject,
   rejectOnThrow,
 } from "../base/validation.ts";
+import { guardArguments, throws } from "../calls/argument-guards.ts";
 import { type Keyspace, RaftKVError } from "../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "./part.ts";
 import { type Change, type SessionOptions, sessionsModule } from "./sessions-module.ts";
@@ -86,6 +88,7 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
     second?: Fields | SessionOptions,
     third?: SessionOptions,
   ): Promise<string> {
+    if (typeof first !== "string") checkArguments(arguments, "sessions.create(fields, options)");
     const [id, fields, options] =
       typeof first === "string"
         ? [checkString("id", first), second, third]
@@ -148,23 +151,11 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async destroy(id: string): Promise<boolean> {
-    checkArguments(arguments, {
-      usage: "sessions.destroy(id)",
-      count: 1,
-      remedy: "Call it once for each session.",
-      isHandler: true,
-    });
     return this.keyspace.command(checkString("id", id), { type: "destroy", mark: this.mark });
   }
 
   /** Destroys all sessions. Sessions created concurrently may remain. */
   async clear(): Promise<void> {
-    checkArguments(arguments, {
-      usage: "sessions.clear()",
-      count: 0,
-      remedy: "To end only some sessions, call destroy(id).",
-      isHandler: true,
-    });
     await this.keyspace.commandOnAllKeys({ type: "destroy", mark: this.mark });
   }
 
@@ -174,11 +165,6 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
    * @returns An iterator of `[id, fields]` pairs.
    */
   all(): AsyncGenerator<[id: string, fields: Fields], void, undefined> {
-    checkArguments(arguments, {
-      usage: "sessions.all()",
-      count: 0,
-      remedy: "Filter the results in your own code.",
-    });
     return walk(this.keyspace.keys(), (id) => this.get(id));
   }
 
@@ -187,6 +173,16 @@ export class Sessions<Fields extends object = Record<string, unknown>> {
     return this.keyspace.beforeClose(call);
   }
 }
+
+guardArguments(Sessions, "sessions", {
+  create: "id, fields, options",
+  get: "id",
+  update: "id, changes, options",
+  touch: "id, options",
+  destroy: { takes: "id", remedy: "Call it once for each session.", isHandler: true },
+  clear: { takes: "", remedy: "To end only some sessions, call destroy(id).", isHandler: true },
+  all: { takes: "", remedy: "Filter the results in your own code.", fails: throws },
+});
 
 /**
  * Opens a session store shared by all processes.
@@ -206,6 +202,7 @@ export async function openSessions<Fields extends object = Record<string, unknow
   name: string,
   options: SessionsOptions,
 ): Promise<Sessions<Fields>> {
+  checkArguments(arguments, "openSessions(name, options)");
   const own = ["lifetime", "mark", "localReads"];
   checkOptions(options, ["kv", "policy", ...own]);
   const lifetime = checkDuration("lifetime", options.lifetime);

@@ -69,7 +69,7 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
   "calls/rpc": ["calls"],
   "calls/transactions": ["calls/rpc"],
   "calls/watch": ["calls"],
-  "calls/schedules": ["shard/module", "base/validation"],
+  "calls/schedules": ["calls"],
   "config/options": [
     "calls/watch",
     "calls/transactions",

@@ -2,7 +2,8 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { within } from "../../base/flow/deadline.ts";
-import { checkArguments, invalidOption } from "../../base/validation.ts";
+import { invalidOption } from "../../base/validation.ts";
+import { CLEANUP, guardArguments } from "../argument-guards.ts";
 import type { Schedule, ScheduleCommand, ScheduleResult } from "./module.ts";
 import { Runner, type RunnerPorts, type ScheduledWork } from "./runner.ts";
 import { readScheduleStatuses, type ScheduleStanding } from "./status.ts";
@@ -51,11 +52,6 @@ export class Schedules {
    * ```
    */
   async run(name: string, timing: Timing, work: ScheduledWork): Promise<void> {
-    checkArguments(arguments, {
-      usage: "schedules.run(name, timing, work)",
-      count: 3,
-      remedy: "Pass timeZone and missed in the timing.",
-    });
     if (typeof name !== "string") throw invalidOption("The name of a schedule", name, "a string");
     if (typeof work !== "function") throw invalidOption("The work", work, "a function");
     const { closed } = this;
@@ -119,3 +115,10 @@ export class Schedules {
     await Promise.all([...this.runners.values()].map((runner) => runner.close()));
   }
 }
+
+guardArguments(Schedules, "schedules", {
+  run: { takes: "name, timing, work", remedy: "Pass timeZone and missed in the timing." },
+  list: "",
+  remove: { takes: "name", isHandler: true },
+  close: CLEANUP,
+});

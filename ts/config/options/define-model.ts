@@ -4,7 +4,7 @@ import type { Key } from "../../base/codec/key.ts";
 import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
-import { validateInput } from "../../base/validation.ts";
+import { checkArguments, validateInput } from "../../base/validation.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
 import type { CommandContext, ValuePerKey } from "../../shard/module/module.ts";
 import {
@@ -179,6 +179,10 @@ export function defineModel<
   ModelFunctions<Queries, true>,
   IndexTerms<Value, Indexes>
 > {
+  checkArguments(arguments, {
+    usage: "defineModel(model)",
+    remedy: "Put indexes and other members into the first argument.",
+  });
   return validateInput("INVALID_MODULE", "The model", () => {
     const definition = readDefinition("defineModel", model, ["initial", "upgrade"], {});
     const { commands, queries, callbacks } = definition;
@@ -267,7 +271,9 @@ class Context implements ModelContext<unknown> {
 
   /** A getter, so that it can be destructured like the other members. */
   get delete(): () => void {
-    return () => {
+    return (key: unknown = this.key) => {
+      if (key !== this.key)
+        throw new Error("context.delete() deletes its own key, and takes no argument");
       if (!this.isCommand) throw new Error("a query cannot delete its key; use a command");
       this.isDeleted = true;
     };

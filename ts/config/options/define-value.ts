@@ -5,7 +5,13 @@
 import type { Key as AnyKey } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
-import { describeInput, isRecord, noSuchName, validateInput } from "../../base/validation.ts";
+import {
+  checkArguments,
+  describeInput,
+  isRecord,
+  noSuchName,
+  validateInput,
+} from "../../base/validation.ts";
 import type {
   CommandContext,
   CommandOutcome,
@@ -15,6 +21,7 @@ import type {
 import type { CallOptions, CommandOptions } from "./call-options.ts";
 import type { AnyIndexTerms, FieldOf, IndexTerms } from "./index-types.ts";
 import type { ListEntry, ListOptions, ListPage } from "./list-options.ts";
+import { type ParameterUse, parameterUse } from "./parameter-use.ts";
 import type { WaitOptions } from "./wait-options.ts";
 
 /** A named command: `ValuePerKey.command` with its own argument type. */
@@ -219,6 +226,10 @@ export function defineValue<
   RetOf<Queries[keyof Queries]>
 > &
   CalledAs<NamedCalls<Key, Commands, Queries, IndexTerms<Value, Indexes>>> {
+  checkArguments(arguments, {
+    usage: "defineValue(functions)",
+    remedy: "Put indexes and other members into the first argument.",
+  });
   return validateInput(
     "INVALID_MODULE",
     "The module",
@@ -323,12 +334,23 @@ export class NamedModule implements ValuePerKey {
   /** What the application wrote, which differs from what runs if that is a wrapper. */
   readonly sources: readonly Source[];
 
+  /** The position of the call's argument among the parameters of the `sources`. */
+  private readonly argumentAt: number;
+
+  /** `sources` are the functions of a model. */
   constructor(definition: Definition, sources?: readonly Source[]) {
     const { commands, queries, callbacks, settings } = definition;
     this.commands = new Functions("command", commands);
     this.queries = new Functions("query", queries);
     this.sources = sources ?? [...commands, ...queries];
+    this.argumentAt = sources === undefined ? 3 : 1;
     Object.assign(this, callbacks, settings);
+  }
+
+  /** What the command or query of this name does with the call's argument. */
+  argumentUse(name: string): ParameterUse {
+    const source = this.sources.find(([it]) => it === name);
+    return source === undefined ? "used" : parameterUse(source[1], this.argumentAt);
   }
 
   command: Run<CommandOutcome<unknown, unknown>> = (value, size, key, call, context) =>

@@ -1,5 +1,6 @@
 /** `connect`: access to a cluster from a process that is not a member. */
 
+import { checkArguments } from "../../base/validation.ts";
 import { type ClientOptions, resolveClientOptions } from "../../config/options/client-options.ts";
 import { ClientConnection } from "../client/connection.ts";
 import { Node } from "./node.ts";
@@ -49,5 +50,6 @@ export interface RaftKVClient extends AsyncDisposable {
  * ```
  */
 export async function connect(options: ClientOptions = {}): Promise<RaftKVClient> {
+  checkArguments(arguments, "connect(options)");
   return new Node(await ClientConnection.open(resolveClientOptions(options)));
 }

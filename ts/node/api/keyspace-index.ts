@@ -1,13 +1,9 @@
 /** The handle to a declared index. */
+
 import { checkIndexName } from "../../base/indexes/definition.ts";
 import type { Term } from "../../base/indexes/terms.ts";
-import {
-  checkArguments,
-  checkOptions,
-  isRecord,
-  optionError,
-  validateInput,
-} from "../../base/validation.ts";
+import { checkOptions, isRecord, optionError, validateInput } from "../../base/validation.ts";
+import { failsToIterate, guardArguments } from "../../calls/argument-guards.ts";
 import { refuse } from "../../calls/call.ts";
 import { CALL_OPTION_NAMES, type CallOptions } from "../../config/options/call-options.ts";
 import {
@@ -39,7 +35,6 @@ export interface IndexReads {
 }
 
 const ONE_ARRAY = "Pass several terms as one array.";
-const ONE_OBJECT = "Pass the prefix and the options as one object.";
 
 /**
  * Finds a keyspace's keys by fields of their values. Obtain one from `Keyspace.index`.
@@ -83,12 +78,6 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
       const { name, reads } = this;
       const [terms, options = {}] = args;
       checkIndexName(name);
-      checkArguments(args, {
-        usage: "index.get(terms, options)",
-        count: 2,
-        remedy: ONE_ARRAY,
-        isStrict: true,
-      });
       checkOptions(options, ["query", ...CALL_OPTION_NAMES], "option", ONE_ARRAY);
       const prefix = validateInput("INVALID_TERM", "The terms", () => exactTerms(name, terms));
       const given = validateInput("INVALID_OPTION", "The options", () => ({
@@ -160,7 +149,7 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
   count(options?: IndexRangeOptions<Terms>): Promise<number>;
   async count(...args: unknown[]): Promise<number> {
     try {
-      return await this.reads.count(checkCountOptions(this.optionsOf("count", args), this.name));
+      return await this.reads.count(checkCountOptions(this.optionsOf(args), this.name));
     } catch (error) {
       return refuse(error);
     }
@@ -172,29 +161,17 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
    * @returns Its definition, the progress of its build, and the keys that it cannot hold.
    */
   async status(): Promise<IndexStatus> {
-    checkArguments(arguments, {
-      usage: "index.status()",
-      count: 0,
-      remedy: "It describes the whole index.",
-      isStrict: true,
-    });
     checkIndexName(this.name);
     return this.reads.status();
   }
 
   private plan(method: "list" | "entries", args: readonly unknown[]): ListPlan {
     const extent = method === "list" ? "page" : "iteration";
-    return checkListOptions(this.reads.keyspace, this.optionsOf(method, args), extent, this.name);
+    return checkListOptions(this.reads.keyspace, this.optionsOf(args), extent, this.name);
   }
 
-  private optionsOf(method: string, args: readonly unknown[]): object {
+  private optionsOf(args: readonly unknown[]): object {
     checkIndexName(this.name);
-    checkArguments(args, {
-      usage: `index.${method}(options)`,
-      count: 1,
-      remedy: ONE_OBJECT,
-      isStrict: true,
-    });
     const [options = {}] = args as [IndexRangeOptions?];
     // A missing tenant must not select the keys of all tenants.
     const lacksPrefix = () =>
@@ -203,3 +180,13 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
     throw optionError("The prefix is undefined. To select every entry, leave it out.");
   }
 }
+
+const ONE_OBJECT = "Pass the selector and the options as one object.";
+
+guardArguments(KeyspaceIndex, "index", {
+  get: { takes: "terms, options", remedy: ONE_ARRAY, isStrict: true },
+  list: { takes: "options", remedy: ONE_OBJECT, isStrict: true },
+  entries: { takes: "options", remedy: ONE_OBJECT, isStrict: true, fails: failsToIterate },
+  count: { takes: "options", remedy: ONE_OBJECT, isStrict: true },
+  status: { takes: "", remedy: "It describes the whole index.", isStrict: true },
+});

@@ -8,7 +8,8 @@ import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { readAll } from "../../base/flow/read-all.ts";
 import { LIST_ENTRIES_MAX } from "../../base/limits.ts";
-import { checkArguments, invalidOption } from "../../base/validation.ts";
+import { invalidOption } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import {
   asError,
   type CallSettings,
@@ -67,6 +68,7 @@ import { continueAfter, keyspaceLookup, limitOf, routesLookup } from "../keyspac
 import type { NodeLifecycle } from "../lifecycle.ts";
 import { type CallTrace, type CallTraces, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts, holdWrites } from "../wiring/feed-ports.ts";
+import { KEYSPACE_GUARDS } from "./guards.ts";
 import { KeyspaceIndex } from "./keyspace-index.ts";
 import type { IndexesOf, IndexOf, SelectedKey } from "./keyspace-types.ts";
 
@@ -158,12 +160,6 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     options?: CallOptions,
   ): Promise<(QueryRet | undefined)[]> {
     try {
-      checkArguments(arguments, {
-        usage: "keyspace.queryMany(keys, argument, options)",
-        count: 3,
-        remedy: "Pass the keys as one array.",
-        isStrict: true,
-      });
       if (!Array.isArray(keys)) throw invalidOption("The list of keys", keys, "an array");
       resolveCallOptions(options);
     } catch (error) {
@@ -372,11 +368,6 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * @throws `NO_SUCH_KEYSPACE` or `NO_LEADER` during iteration.
    */
   async *keys(): AsyncGenerator<K & Key, void, undefined> {
-    checkArguments(arguments, {
-      usage: "keyspace.keys()",
-      count: 0,
-      remedy: "Keys are in hash order: filter them, or leave the loop early.",
-    });
     // One span covers the iteration, like that of a database cursor.
     let [end, fail] = [() => {}, (_error: unknown) => {}];
     const ended = new Promise<void>((...settle) => ([end, fail] = settle));
@@ -464,13 +455,6 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     name: Name,
   ): IndexOf<this, K, Query, QueryRet, IndexesOf<this>[Name]>;
   index(name: string): unknown {
-    checkArguments(arguments, {
-      usage: "keyspace.index(name)",
-      count: 1,
-      remedy:
-        "Pass the terms to its list or get, and declare its fields when you open the keyspace.",
-      isStrict: true,
-    });
     return new KeyspaceIndex(name, {
       keyspace: this.name,
       page: (plan) => this.readPage(plan),
@@ -545,8 +529,6 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    */
   async count(options: KeyRangeOptions<SelectedKey<this>> = {}): Promise<number> {
     try {
-      const remedy = "Pass the prefix and the options as one object.";
-      checkArguments(arguments, { usage: "count(options)", count: 1, remedy });
       return await this.select("count", checkCountOptions(options as object));
     } catch (error) {
       return refuse(error);
@@ -789,3 +771,5 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     return local;
   }
 }
+
+guardArguments(Keyspace, "keyspace", KEYSPACE_GUARDS);

@@ -1,10 +1,12 @@
 /** The handle to a keyspace whose module has named functions, which `at` offers as methods. */
 import { copyKey } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { extraArgumentProblem, isCallOptions } from "../../base/extra-arguments.ts";
 import { checkArguments, optionError } from "../../base/validation.ts";
 import { refuse } from "../../calls/call.ts";
 import type { CommandOptions } from "../../config/options/call-options.ts";
 import type { NamedModule } from "../../config/options/define-value.ts";
+import type { ParameterUse } from "../../config/options/parameter-use.ts";
 import { Keyspace, type NodeOrClient } from "./keyspace.ts";
 
 type Kind = "command" | "query";
@@ -13,10 +15,11 @@ type CallTarget = Pick<Keyspace<unknown, unknown, unknown, unknown, unknown>, Ki
 
 const AT = {
   usage: "keyspace.at(key)",
-  count: 1,
   remedy: "Pass the parts of a key as one array.",
   isStrict: true,
 };
+
+const NO_ARGUMENT = { usage: "method()" };
 
 /** A keyspace of `defineModel` or `defineValue`. `NamedCalls` has the types of its methods. */
 export class NamedKeyspace extends Keyspace<unknown, unknown, unknown, unknown, unknown> {
@@ -58,20 +61,26 @@ class KeyMethods {
   }
 
   /** Creates the subclass for a module. Its methods are bound, so they can be destructured. */
-  static of({ commands, queries }: NamedModule): typeof KeyMethods {
+  static of(module: NamedModule): typeof KeyMethods {
+    const { commands, queries } = module;
     class Methods extends KeyMethods {}
     const define = (name: string, get: (this: KeyMethods) => unknown) =>
       Object.defineProperty(Methods.prototype, name, { get, configurable: true });
-    const add = (kind: Kind, name: string) =>
+    const add = (kind: Kind, name: string) => {
+      const use = module.argumentUse(name);
       define(name, function () {
-        return (arg?: unknown, options?: CommandOptions, surplus?: unknown) => {
-          if (surplus !== undefined) return refuseSurplus(name);
+        return (arg?: unknown, options?: CommandOptions, ...surplus: unknown[]) => {
+          if (surplus.length > 0 && surplus.some((it) => it !== undefined))
+            return refuseSurplus(name);
+          if (use !== "used" && arg !== undefined && isIgnored(arg, use))
+            return refuseIgnored(name);
           const call = arg === undefined ? name : { [name]: arg };
           return kind === "command"
             ? this.#keyspace.command(this.#key, call, options)
             : this.#keyspace.query(this.#key, call, options);
         };
       });
+    };
     for (const name of commands.byName.keys() as Iterable<string>) add("command", name);
     for (const name of queries.byName.keys() as Iterable<string>) {
       if (commands.byName.has(name)) define(name, () => () => refuseAmbiguous(name));
@@ -85,6 +94,23 @@ class KeyMethods {
 
 function refuseSurplus(name: string): Promise<never> {
   const message = `at(key).${name}(argument, options) takes no further arguments. Pass several values as one object or array.`;
+  return refuse(optionError(message));
+}
+
+/** An unused parameter may be there for hooks, which see the argument. */
+function isIgnored(arg: unknown, use: ParameterUse): boolean {
+  try {
+    return use === "unused"
+      ? isCallOptions(arg)
+      : extraArgumentProblem([arg], NO_ARGUMENT) !== null;
+  } catch {
+    // The call reports an argument that cannot be read.
+    return false;
+  }
+}
+
+function refuseIgnored(name: string): Promise<never> {
+  const message = `The function ${name} does not use an argument, so this one would be ignored. Options come second: at(key).${name}(undefined, options).`;
   return refuse(optionError(message));
 }
 

@@ -1,5 +1,6 @@
 /** A node as the application sees it. */
 
+import { CLEANUP, guardArguments, throws } from "../../calls/argument-guards.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { NodeOrClient } from "./keyspace.ts";
@@ -66,3 +67,10 @@ export class Node implements RaftKVNode {
     await this.close();
   }
 }
+
+guardArguments(Node, "node", {
+  metrics: "options",
+  close: CLEANUP,
+  ref: { takes: "", isCleanup: true, fails: throws },
+  unref: { takes: "", isCleanup: true, fails: throws },
+});

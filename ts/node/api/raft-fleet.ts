@@ -10,7 +10,8 @@ import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { checkOverrides, OVERRIDE_NAMES, pickOverrides } from "../../base/group-overrides.ts";
-import { checkArguments, checkNames, isRecord, validateInput } from "../../base/validation.ts";
+import { checkNames, isRecord, validateInput } from "../../base/validation.ts";
+import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { type CallSettings, callError, inTurn, OWN_CALL, queryError } from "../../calls/call.ts";
 import { keyspaceOfShardName, wasShardName } from "../../cluster/directory/state.ts";
 import { mayBeServed } from "../../cluster/groups/availability.ts";
@@ -244,11 +245,6 @@ export class RaftFleetFunctions {
     replicas: number,
     config: GroupConfig<State, Arg, Ret, QArg, QRet>,
   ): Promise<void> {
-    checkArguments(arguments, {
-      usage: "RaftFleet.addConsensusGroup(name, replicas, config)",
-      count: 3,
-      remedy: "Pass the options in the config.",
-    });
     await inTurn(() => this.addGroup(name, replicas, config));
   }
 
@@ -285,12 +281,6 @@ export class RaftFleetFunctions {
    * @throws `NOT_FOUND` if the group does not exist.
    */
   async removeConsensusGroup(name: string): Promise<void> {
-    checkArguments(arguments, {
-      usage: "RaftFleet.removeConsensusGroup(name)",
-      count: 1,
-      remedy: "It removes one group with all of its data.",
-      isHandler: true,
-    });
     const core = await this.coreAfterYield();
     await afterLookup(core, name, OWN_CALL, () => findGroup(core, name));
     await core.fleetCommand({ type: "removeGroup", name });
@@ -630,3 +620,32 @@ export class RaftFleetFunctions {
     reportHookFailure(sinks, `the hook of consensus group ${group}`, error, { group });
   }
 }
+
+guardArguments(RaftFleetFunctions, "RaftFleet", {
+  activate: "zone, options",
+  close: CLEANUP,
+  deactivate: CLEANUP,
+  activeNodes: "",
+  nodeName: "",
+  unreachableNodes: "",
+  addConsensusGroup: { takes: "name, replicas, config", remedy: "Pass the options in the config." },
+  removeConsensusGroup: {
+    takes: "name",
+    remedy: "It removes one group with all of its data.",
+    isHandler: true,
+  },
+  setConsensusGroupOptions: "name, options",
+  consensusGroups: "",
+  bindGroupModule: "name, module, hook",
+  command: "group, argument, options",
+  query: "group, argument, options",
+  queryNonLeader: "group, argument, options",
+  whereisLeader: "group",
+  findConsensusGroupsWithNoEstablishedLeader: "",
+  findConsensusGroupWithNoEstablishedLeader: "",
+  metrics: "options",
+  readiness: "",
+  adminServer: "options",
+  dashboard: "options",
+  recoverGroups: "options",
+});

@@ -14,7 +14,8 @@ import {
   type IndexDeclarations,
 } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicy, SplitMergePolicyInput } from "../../base/policy.ts";
-import { checkArguments, validateInput } from "../../base/validation.ts";
+import { validateInput } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import { DEFAULT_CALL, inTurn, refuse } from "../../calls/call.ts";
 import { scheduleModule } from "../../calls/schedules/module.ts";
 import { checkSchedulesOptions, type SchedulesOptions } from "../../calls/schedules/options.ts";
@@ -66,6 +67,7 @@ import {
 } from "../keyspaces/name-lookups.ts";
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
 import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
+import { RAFT_KV_GUARDS } from "./guards.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
 import type { WithIndexes } from "./keyspace-types.ts";
@@ -313,12 +315,6 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_KEYSPACE`.
    */
   async deregisterKeyspace(name: string): Promise<void> {
-    checkArguments(arguments, {
-      usage: "RaftKV.deregisterKeyspace(name)",
-      count: 1,
-      remedy: "It removes one keyspace with all of its data.",
-      isHandler: true,
-    });
     const service = await this.serviceToChange();
     checkKeyspaceName(name);
     await service.deregister(name);
@@ -393,13 +389,6 @@ export class RaftKVFunctions {
    * @throws `UNIQUE_VIOLATION` with `duplicates`, if existing keys violate a unique index.
    */
   async createIndex(keyspace: string, name: string, declaration: IndexDeclaration): Promise<void> {
-    checkArguments(arguments, {
-      usage: "RaftKV.createIndex(keyspace, name, declaration)",
-      count: 3,
-      remedy:
-        'Pass the fields and options as one object, such as { fields: ["email"], unique: true }.',
-      isStrict: true,
-    });
     const index = validateInput("INVALID_OPTION", "The index", () => checkIndex(name, declaration));
     const service = await this.currentAccess();
     checkKeyspaceName(keyspace);
@@ -415,12 +404,6 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_INDEX` or `NO_SUCH_KEYSPACE`.
    */
   async dropIndex(keyspace: string, name: string): Promise<void> {
-    checkArguments(arguments, {
-      usage: "RaftKV.dropIndex(keyspace, name)",
-      count: 2,
-      remedy: "Call it once for each index.",
-      isStrict: true,
-    });
     const service = await this.serviceToChange();
     checkKeyspaceName(keyspace);
     checkIndexName(name);
@@ -435,12 +418,6 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_KEYSPACE`, or `NO_LEADER` if a shard is unavailable.
    */
   async listIndexes(keyspace: string): Promise<IndexStatus[]> {
-    checkArguments(arguments, {
-      usage: "RaftKV.listIndexes(keyspace)",
-      count: 1,
-      remedy: "To describe one index, call its status().",
-      isStrict: true,
-    });
     const service = await this.endpoint.access();
     checkKeyspaceName(keyspace);
     return service.indexes.list(keyspace);
@@ -501,11 +478,6 @@ export class RaftKVFunctions {
    * ```
    */
   atomic<Results extends unknown[] = NoResults>(): AtomicOperation<NoInfer<Results>> {
-    checkArguments(arguments, {
-      usage: "RaftKV.atomic()",
-      count: 0,
-      remedy: "Pass options to its commit(), or a callback to transaction().",
-    });
     return new AtomicOperation(this.transactions);
   }
 
@@ -614,11 +586,6 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_SHARD` if no registered keyspace has or had this shard.
    */
   async listKeysInShard(shard: string): Promise<Key[]> {
-    checkArguments(arguments, {
-      usage: "RaftKV.listKeysInShard(shard)",
-      count: 1,
-      remedy: "Filter the results in your own code.",
-    });
     const read = async () => (await this.currentAccess()).keysInShard(shard);
     return this.endpoint.traced(QUERY_TRACES, "listKeysInShard", { group: shard }, {}, read);
   }
@@ -658,11 +625,6 @@ export class RaftKVFunctions {
    * @throws `NO_SUCH_KEYSPACE` or `NO_LEADER` during iteration.
    */
   keys(keyspace: string): AsyncIterable<Key> {
-    checkArguments(arguments, {
-      usage: "RaftKV.keys(keyspace)",
-      count: 1,
-      remedy: "Keys are in hash order: filter them, or leave the loop early.",
-    });
     return this.keyspace(keyspace).keys();
   }
 
@@ -785,3 +747,5 @@ export class RaftKVFunctions {
     await keyspaces.bind(name, { ...code, expiry, localReads }, former);
   }
 }
+
+guardArguments(RaftKVFunctions, "RaftKV", RAFT_KV_GUARDS);

@@ -1,9 +1,11 @@
 /** The API of snapshot reads. */
+
 import { encodeQuery } from "../../base/codec/argument.ts";
 import { copyKey, type Key, writeKey } from "../../base/codec/key.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { describeInput } from "../../base/validation.ts";
+import { guardArguments, throws } from "../../calls/argument-guards.ts";
 import { type CallSettings, DEFAULT_CALL_MS, type PinnedReads, refuse } from "../../calls/call.ts";
 import type { CallOptions, SnapshotSettings } from "../../config/options/call-options.ts";
 import type { MethodsOf } from "../../config/options/define-value.ts";
@@ -113,6 +115,11 @@ export class Snapshot {
     throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: name });
   }
 }
+
+guardArguments(Snapshot, "view", {
+  query: "keyspace, key, argument, options",
+  keyspace: { takes: "keyspace", fails: throws },
+});
 
 /** Reuses a handle's validation, tracing and paging, and sends its reads to a snapshot. */
 class PinnedKeyspace extends Keyspace<Key, unknown, unknown, unknown, unknown> {

@@ -5,6 +5,7 @@ import { decodeValue, encodeWithin } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_BYTES_MAX } from "../../base/limits.ts";
 import { describeInput } from "../../base/validation.ts";
+import { guardArguments, throws } from "../../calls/argument-guards.ts";
 import { type CallTarget, DEFAULT_CALL_MS, refuse } from "../../calls/call.ts";
 import type { NamedKey } from "../../calls/transactions/call-order.ts";
 import { tooManyBytes } from "../../calls/transactions/plan.ts";
@@ -186,8 +187,9 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
   }
 
   /** @internal Records an invalid call, so that the operation cannot commit without it. */
-  invalidate(error: unknown): void {
+  invalidate(error: unknown): this {
     this.invalid ??= { error };
+    return this;
   }
 
   private add(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): never {
@@ -209,6 +211,17 @@ export class AtomicOperation<Results extends unknown[] = NoResults> {
     }
   }
 }
+
+guardArguments(
+  AtomicOperation,
+  "atomic()",
+  {
+    command: "keyspace, key, argument",
+    query: "keyspace, key, argument",
+  },
+  { remedy: "Pass options such as an id to commit().", fails: (error, it) => it.invalidate(error) },
+);
+guardArguments(AtomicOperation, "atomic()", { commit: "options" });
 
 /**
  * The calls of one run of an interactive transaction. They see the transaction's own changes, which
@@ -292,6 +305,17 @@ export class Transaction {
     }
   }
 }
+
+guardArguments(
+  Transaction,
+  "tx",
+  {
+    command: "keyspace, key, argument",
+    defer: { takes: "keyspace, key, argument", fails: throws },
+    query: "keyspace, key, argument",
+  },
+  { remedy: "Pass options such as an id to transaction()." },
+);
 
 /** A call on a keyspace that must be looked up first. */
 interface LateCall {

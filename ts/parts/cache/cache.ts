@@ -9,6 +9,7 @@ import {
   checkString,
   invalidOption,
 } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import { copyValue, RaftKVError } from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
 import { PendingByKey } from "../pending-by-key.ts";
@@ -136,12 +137,6 @@ export class Cache {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async delete(key: string): Promise<void> {
-    checkArguments(arguments, {
-      usage: "cache.delete(key)",
-      count: 1,
-      remedy: "Call it once for each key.",
-      isHandler: true,
-    });
     await this.change(checkString("key", key), { type: "remove" });
   }
 
@@ -152,12 +147,6 @@ export class Cache {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async invalidate(tag: string): Promise<void> {
-    checkArguments(arguments, {
-      usage: "cache.invalidate(tag)",
-      count: 1,
-      remedy: "Call it once for each tag.",
-      isHandler: true,
-    });
     const remove = () => this.keyspace.command(["tag", tag], { type: "remove" });
     // Wait for earlier `set` calls, which would otherwise recreate the tag.
     const tagging = this.tagging.last(checkString("tag", tag));
@@ -166,12 +155,6 @@ export class Cache {
 
   /** Deletes all entries. Entries written concurrently may remain. */
   async clear(): Promise<void> {
-    checkArguments(arguments, {
-      usage: "cache.clear()",
-      count: 0,
-      remedy: "To remove only some entries, tag them and call invalidate(tag).",
-      isHandler: true,
-    });
     const clear = () => this.keyspace.commandOnAllKeys({ type: "clear" });
     const unsent = this.unsent.all();
     await (unsent === undefined ? clear() : this.keyspace.beforeClose(unsent.then(clear)));
@@ -343,6 +326,19 @@ export class Cache {
   }
 }
 
+guardArguments(Cache, "cache", {
+  get: "key",
+  set: "key, value, options",
+  delete: { takes: "key", remedy: "Call it once for each key.", isHandler: true },
+  invalidate: { takes: "tag", remedy: "Call it once for each tag.", isHandler: true },
+  clear: {
+    takes: "",
+    remedy: "To remove only some entries, tag them and call invalidate(tag).",
+    isHandler: true,
+  },
+  wrap: "key, compute, options",
+});
+
 /**
  * Opens a cache shared by all processes.
  *
@@ -357,6 +353,7 @@ export class Cache {
  * ```
  */
 export async function openCache(name: string, options: CacheOptions): Promise<Cache> {
+  checkArguments(arguments, "openCache(name, options)");
   const own = ["lifetime", "lease", "maxEntries", "maxBytes", "localReads"];
   checkOptions(options, ["kv", "policy", ...own]);
   const lifetime = checkDuration("lifetime", options.lifetime);

@@ -1,6 +1,7 @@
 /** Leaderboards. */
 
 import { checkArguments, checkString, invalidOption } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import type { Keyspace } from "../../node/core-api.ts";
 import { openPart, type PartOptions } from "../part.ts";
 import { type BoardQuery, type Change, leaderboardsModule } from "./module.ts";
@@ -31,11 +32,6 @@ export class Leaderboards {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async set(name: string, member: string, score: number): Promise<void> {
-    checkArguments(arguments, {
-      usage: "leaderboards.set(name, member, score)",
-      count: 3,
-      remedy: "It always replaces the score of one member.",
-    });
     await this.change(name, member, score, false);
   }
 
@@ -49,11 +45,6 @@ export class Leaderboards {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async add(name: string, member: string, points: number): Promise<number> {
-    checkArguments(arguments, {
-      usage: "leaderboards.add(name, member, points)",
-      count: 3,
-      remedy: "It always adds to the score of one member.",
-    });
     return this.change(name, member, points, true);
   }
 
@@ -66,12 +57,6 @@ export class Leaderboards {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async remove(name: string, member: string): Promise<boolean> {
-    checkArguments(arguments, {
-      usage: "leaderboards.remove(name, member)",
-      count: 2,
-      remedy: "Call it once for each member.",
-      isHandler: true,
-    });
     const change = { remove: checkString("member", member) };
     return (await this.keyspace.command(checkString("name of a board", name), change)) === 1;
   }
@@ -83,12 +68,6 @@ export class Leaderboards {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async clear(name: string): Promise<void> {
-    checkArguments(arguments, {
-      usage: "leaderboards.clear(name)",
-      count: 1,
-      remedy: "To remove one member, call remove(name, member).",
-      isHandler: true,
-    });
     await this.keyspace.command(checkString("name of a board", name), "clear");
   }
 
@@ -101,11 +80,6 @@ export class Leaderboards {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.query`.
    */
   async top(name: string, count = 10): Promise<Place[]> {
-    checkArguments(arguments, {
-      usage: "leaderboards.top(name, count)",
-      count: 2,
-      remedy: "For lower ranks, call around(). For ascending order, negate the scores.",
-    });
     return this.query(name, { top: checkCount(count, 1) });
   }
 
@@ -147,6 +121,23 @@ export class Leaderboards {
   }
 }
 
+guardArguments(Leaderboards, "leaderboards", {
+  set: { takes: "name, member, score", remedy: "It always replaces the score of one member." },
+  add: { takes: "name, member, points", remedy: "It always adds to the score of one member." },
+  remove: { takes: "name, member", remedy: "Call it once for each member.", isHandler: true },
+  clear: {
+    takes: "name",
+    remedy: "To remove one member, call remove(name, member).",
+    isHandler: true,
+  },
+  top: {
+    takes: "name, count",
+    remedy: "For lower ranks, call around(). For ascending order, negate the scores.",
+  },
+  rank: "name, member",
+  around: "name, member, count",
+});
+
 /**
  * Opens a set of leaderboards shared by all processes.
  *
@@ -165,6 +156,7 @@ export async function openLeaderboards(
   name: string,
   options: PartOptions = {},
 ): Promise<Leaderboards> {
+  checkArguments(arguments, "openLeaderboards(name, options)");
   return new Leaderboards(await openPart(name, leaderboardsModule, options));
 }
 

@@ -3,6 +3,7 @@
 import { isTransient } from "../../base/errors.ts";
 import { timerDelay } from "../../base/flow/deadline.ts";
 import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
+import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
 
 /** The dependencies of a `Lock`. */
@@ -134,3 +135,7 @@ export class Lock implements AsyncDisposable {
     clearTimeout(this.expiryTimer);
   }
 }
+
+guardArguments(Lock, "lock", {
+  release: CLEANUP,
+});

@@ -1,4 +1,5 @@
 /** Distributed locks: acquisition, queueing and release. */
+
 import { randomUUID } from "node:crypto";
 import { isTransient } from "../../base/errors.ts";
 import {
@@ -8,6 +9,7 @@ import {
   checkString,
   invalidOption,
 } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import { type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
 import { Lock } from "./lock.ts";
@@ -84,11 +86,6 @@ export class Locks {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async tryAcquire(key: string): Promise<Lock | null> {
-    checkArguments(arguments, {
-      usage: "locks.tryAcquire(key)",
-      count: 1,
-      remedy: "Set the lease in openLocks(). To wait, call acquire(key, { wait }).",
-    });
     checkString("key of a lock", key);
     const id = this.newId();
     let done: (() => void) | undefined;
@@ -254,6 +251,15 @@ export class Locks {
   }
 }
 
+guardArguments(Locks, "locks", {
+  acquire: "key, options",
+  tryAcquire: {
+    takes: "key",
+    remedy: "Set the lease in openLocks(). To wait, call acquire(key, { wait }).",
+  },
+  run: "key, work, options",
+});
+
 /**
  * Opens a set of distributed locks.
  *
@@ -268,6 +274,7 @@ export class Locks {
  * ```
  */
 export async function openLocks(name: string, options: LocksOptions = {}): Promise<Locks> {
+  checkArguments(arguments, "openLocks(name, options)");
   checkOptions(options, ["kv", "policy", "lease"]);
   const { lease = LEASE_MS_DEFAULT } = options;
   checkLease(lease, LEASE_MS_MIN);

@@ -7,6 +7,7 @@ import {
   checkString,
   invalidOption,
 } from "../../base/validation.ts";
+import { guardArguments, throws } from "../../calls/argument-guards.ts";
 import type { Keyspace } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
 import { copyMemberData } from "./member-data.ts";
@@ -61,11 +62,6 @@ export class Presence<Data extends object = Record<string, unknown>> {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async join(room: string, id: string, data: Data): Promise<Visit<Data>> {
-    checkArguments(arguments, {
-      usage: "presence.join(room, id, data)",
-      count: 3,
-      remedy: "Set the lease in openPresence().",
-    });
     checkString("name of a room", room);
     checkString("id", id);
     const copy = copyMemberData(id, data);
@@ -88,11 +84,6 @@ export class Presence<Data extends object = Record<string, unknown>> {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.query`.
    */
   async members(room: string): Promise<Member<Data>[]> {
-    checkArguments(arguments, {
-      usage: "presence.members(room)",
-      count: 1,
-      remedy: "Filter the results in your own code.",
-    });
     const members = await this.keyspace.query(checkString("name of a room", room), null);
     const all = [...(members ?? [])].map(([id, data]) => ({ id, data: data as Data }));
     return all.sort((a, b) => (a.id < b.id ? -1 : 1));
@@ -166,6 +157,12 @@ export class Presence<Data extends object = Record<string, unknown>> {
   }
 }
 
+guardArguments(Presence, "presence", {
+  join: { takes: "room, id, data", remedy: "Set the lease in openPresence()." },
+  members: { takes: "room", remedy: "Filter the results in your own code." },
+  watch: { takes: "room, options", fails: throws },
+});
+
 /**
  * Opens presence tracking shared by all processes.
  *
@@ -184,6 +181,7 @@ export async function openPresence<Data extends object = Record<string, unknown>
   name: string,
   options: PresenceOptions = {},
 ): Promise<Presence<Data>> {
+  checkArguments(arguments, "openPresence(name, options)");
   checkOptions(options, ["kv", "policy", "lease"]);
   const { lease = LEASE_MS_DEFAULT } = options;
   checkLease(lease, LEASE_MS_MIN);

@@ -1,5 +1,7 @@
 /** Visits to a room, and the heartbeats that keep them alive. */
+
 import { randomUUID } from "node:crypto";
+import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { copyMemberData } from "./member-data.ts";
 import type { Heartbeat, VisitRecord } from "./module.ts";
 
@@ -182,3 +184,8 @@ export class Visit<Data extends object = Record<string, unknown>> implements Asy
     await this.leave();
   }
 }
+
+guardArguments(Visit, "visit", {
+  update: "changes",
+  leave: CLEANUP,
+});

@@ -1,5 +1,7 @@
 /** The operations that inspect and edit a queue. They need no worker and start no timer. */
-import { checkArguments, checkOptions, checkString, invalidOption } from "../../base/validation.ts";
+
+import { checkOptions, checkString, invalidOption } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import type { QueueKeyspace, Transactor } from "./connection.ts";
 import { type Drained, Drainer } from "./drain.ts";
 import { clearDeadJobs, JobEditor } from "./edits.ts";
@@ -182,11 +184,6 @@ export class QueueAdmin<Data = unknown> {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.query`.
    */
   async dead(count = 100): Promise<DeadJob<Data>[]> {
-    checkArguments(arguments, {
-      usage: "queue.dead(count)",
-      count: 1,
-      remedy: "Filter the results in your own code.",
-    });
     checkCount("The number of jobs", count, DEAD_MAX);
     const { jobs } = await this.store.lookup.list("dead", "", count);
     return jobs.map((job) => {
@@ -203,11 +200,6 @@ export class QueueAdmin<Data = unknown> {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async retry(id: string): Promise<boolean> {
-    checkArguments(arguments, {
-      usage: "queue.retry(id)",
-      count: 1,
-      remedy: "It retries one job immediately, with its original options.",
-    });
     const { store } = this;
     const exists = await store.keyspace.beforeClose(
       this.editor.edit("retry", checkString("id", id)),
@@ -224,12 +216,6 @@ export class QueueAdmin<Data = unknown> {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async remove(id: string): Promise<boolean> {
-    checkArguments(arguments, {
-      usage: "queue.remove(id)",
-      count: 1,
-      remedy: "Call it once for each job.",
-      isHandler: true,
-    });
     checkString("id", id);
     this.flush();
     const { store } = this;
@@ -245,12 +231,6 @@ export class QueueAdmin<Data = unknown> {
    * @throws `INVALID_OPTION`, `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
    */
   async cancel(id: string): Promise<boolean> {
-    checkArguments(arguments, {
-      usage: "queue.cancel(id)",
-      count: 1,
-      remedy: "Call it once for each job.",
-      isHandler: true,
-    });
     checkString("id", id);
     const { store } = this;
     this.flush();
@@ -281,11 +261,6 @@ export class QueueAdmin<Data = unknown> {
    * @throws `UPGRADE_REQUIRED`, and the errors of `Keyspace.command`.
    */
   async drain(): Promise<number> {
-    checkArguments(arguments, {
-      usage: "queue.drain()",
-      count: 0,
-      remedy: "It always removes both waiting and delayed jobs.",
-    });
     this.flush();
     return this.store.keyspace.traceWrite("drain", () => this.drainer.all());
   }
@@ -308,11 +283,6 @@ export class QueueAdmin<Data = unknown> {
    * ```
    */
   async setLimits(changes: LimitChanges): Promise<QueueLimits> {
-    checkArguments(arguments, {
-      usage: "queue.setLimits({ concurrency, rate: { max, duration } })",
-      count: 1,
-      remedy: "Pass all limits in one object.",
-    });
     const command = { type: "limit", changes: checkLimits(changes) } as const;
     const limits = await this.store.command<QueueLimits>(command);
     await this.store.recaller.recall();
@@ -326,11 +296,6 @@ export class QueueAdmin<Data = unknown> {
    * @throws The errors of `Keyspace.command`.
    */
   async retryDead(): Promise<number> {
-    checkArguments(arguments, {
-      usage: "queue.retryDead()",
-      count: 0,
-      remedy: "It retries all dead jobs. For one job, call retry(id).",
-    });
     const count = await clearDeadJobs(this.store, "retry");
     this.wake();
     return count;
@@ -343,11 +308,6 @@ export class QueueAdmin<Data = unknown> {
    * @throws The errors of `Keyspace.command`.
    */
   async removeDead(): Promise<number> {
-    checkArguments(arguments, {
-      usage: "queue.removeDead()",
-      count: 0,
-      remedy: "It removes all dead jobs. For one job, call remove(id).",
-    });
     return clearDeadJobs(this.store, "remove");
   }
 
@@ -357,6 +317,23 @@ export class QueueAdmin<Data = unknown> {
   /** @internal Tells this process's workers that there may be jobs. */
   protected wake(): void {}
 }
+
+guardArguments(QueueAdmin, "queue", {
+  counts: "",
+  status: "",
+  get: "id",
+  list: "state, options",
+  pause: "",
+  resume: "",
+  dead: { takes: "count", remedy: "Filter the results in your own code." },
+  retry: { takes: "id", remedy: "It retries one job immediately, with its original options." },
+  remove: { takes: "id", remedy: "Call it once for each job.", isHandler: true },
+  cancel: { takes: "id", remedy: "Call it once for each job.", isHandler: true },
+  drain: { takes: "", remedy: "It always removes both waiting and delayed jobs." },
+  setLimits: { takes: "changes", remedy: "Pass all limits in one object." },
+  retryDead: { takes: "", remedy: "It retries all dead jobs. For one job, call retry(id)." },
+  removeDead: { takes: "", remedy: "It removes all dead jobs. For one job, call remove(id)." },
+});
 
 /** @internal Administers a queue through a handle to its keyspace, which need not be open. */
 export function queueAdmin(kv: Transactor, keyspace: QueueKeyspace): QueueAdmin {

@@ -9,6 +9,7 @@ import {
   isPlainObject,
   optionError,
 } from "../../base/validation.ts";
+import { guardArguments, throws } from "../../calls/argument-guards.ts";
 import { resolveCallOptions } from "../../config/options/call-options.ts";
 import { type DelayCloseOptions, type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { nextTurn, type PartOptions, withKv } from "../part.ts";
@@ -158,11 +159,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async add(data: Data, options?: JobOptions): Promise<AddedJob> {
-    checkArguments(arguments, {
-      usage: "queue.add(data, options)",
-      count: 2,
-      remedy: NO_NAME_HINT,
-    });
     if (typeof data === "string" && options !== undefined)
       checkOptions(options, JOB_OPTIONS, "option", NO_NAME_HINT);
     const job = this.store.newJob(data, options);
@@ -184,11 +180,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * @throws The errors of {@link add}.
    */
   async addMany(jobs: Iterable<JobToAdd<Data>>): Promise<AddedJob[]> {
-    checkArguments(arguments, {
-      usage: "queue.addMany(jobs)",
-      count: 1,
-      remedy: "Give each job its own options: [{ data, delay }].",
-    });
     if (typeof jobs !== "object" || jobs === null || !(Symbol.iterator in jobs)) {
       throw invalidOption("The jobs argument", jobs, "a list, such as [{ data: 1 }]");
     }
@@ -226,11 +217,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * ```
    */
   addCommand(data: Data, options?: JobOptions): AddJobCommand {
-    checkArguments(arguments, {
-      usage: "queue.addCommand(data, options)",
-      count: 2,
-      remedy: "Spread its result into the transaction: tx.command(...queue.addCommand(data)).",
-    });
     return [
       this.store.keyspace,
       ...this.store.inbox.prepare(data, options),
@@ -355,6 +341,19 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
   }
 }
 
+guardArguments(Queue, "queue", {
+  add: { takes: "data, options", remedy: NO_NAME_HINT },
+  addMany: { takes: "jobs", remedy: "Give each job its own options: [{ data, delay }]." },
+  addCommand: {
+    takes: "data, options",
+    remedy: "Spread its result into the transaction: tx.command(...queue.addCommand(data)).",
+    fails: throws,
+  },
+  waitForResult: "id, options",
+  work: { takes: "handler, options", fails: throws },
+  skipMissing: "",
+});
+
 /**
  * Opens a job queue shared by all processes.
  *
@@ -373,6 +372,7 @@ export async function openQueue<Data = unknown>(
   name: string,
   options: QueueOptions = {},
 ): Promise<Queue<Data>> {
+  checkArguments(arguments, "openQueue(name, options)");
   checkOptions(options, ["kv", "policy", "lease", "defaultJobOptions"]);
   const { lease = LEASE_MS_DEFAULT, defaultJobOptions: given } = options;
   checkLease(lease, LEASE_MS_MIN);

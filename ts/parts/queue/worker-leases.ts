@@ -1,6 +1,6 @@
 /** A worker's leases, and the jobs that it runs under them. */
 import { LEASE_SAFE_RATIO } from "../../base/limits.ts";
-import { checkDelay } from "../../base/validation.ts";
+import { checkArguments, checkDelay, rejectOnThrow } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import { readRecord, type Settings } from "./record.ts";
 import type { LeasedJob } from "./transitions.ts";
@@ -265,11 +265,18 @@ class ActiveJob<Data> implements Job<Data> {
   }
 
   get updateProgress(): (progress: unknown) => Promise<void> {
-    return (progress) => this.#run.report(progress);
+    return (...args) =>
+      rejectOnThrow(() => {
+        checkArguments(args, { usage: "job.updateProgress(progress)", remedy: "Pass one value." });
+        return this.#run.report(args[0]);
+      });
   }
 
   get postpone(): (delay: number) => void {
-    return (delay) => this.#run.postpone(delay);
+    return (...args) => {
+      checkArguments(args, "job.postpone(delay)");
+      this.#run.postpone(args[0]);
+    };
   }
 
   get signal(): AbortSignal {

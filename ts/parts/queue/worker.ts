@@ -1,7 +1,9 @@
 /** The worker that runs a queue's jobs in this process. */
+
 import { AsyncResource } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { EventEmitter } from "node:events";
+import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
 import type { Cancellations } from "./cancellations.ts";
 import { TERMINAL_CODES } from "./connection.ts";
@@ -550,6 +552,10 @@ export class QueueWorker<Data = unknown>
     this.onClosed?.();
   }
 }
+
+guardArguments(QueueWorker, "worker", {
+  close: CLEANUP,
+});
 
 /** Encodes a result that is to be kept. Another attempt would not make a bad one storable. */
 function keptResult(duration: number | undefined, result: unknown): Completion[3] {

@@ -8,6 +8,7 @@ import {
   optionError,
   rejectOnThrow,
 } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import type { Keyspace } from "../../node/core-api.ts";
 import { openPart, type PartOptions } from "../part.ts";
 import {
@@ -66,11 +67,6 @@ export class Limiter {
    */
   consume(key: string, points = 1): Promise<LimitStanding> {
     return rejectOnThrow(() => {
-      checkArguments(arguments, {
-        usage: "limiter.consume(key, points)",
-        count: 2,
-        remedy: "Set the limits in openLimiter().",
-      });
       checkString("key", key);
       if (!Number.isInteger(points) || points < 1 || points > this.pointsMax) {
         throw invalidOption(
@@ -109,16 +105,16 @@ export class Limiter {
    * @throws `INVALID_OPTION` if an argument is invalid, and the errors of `Keyspace.command`.
    */
   async reset(key: string): Promise<void> {
-    checkArguments(arguments, {
-      usage: "limiter.reset(key)",
-      count: 1,
-      remedy: "Call it once for each key.",
-      isHandler: true,
-    });
     checkString("key", key);
     await this.keyspace.command(key, "reset");
   }
 }
+
+guardArguments(Limiter, "limiter", {
+  consume: { takes: "key, points", remedy: "Set the limits in openLimiter()." },
+  get: "key",
+  reset: { takes: "key", remedy: "Call it once for each key.", isHandler: true },
+});
 
 /**
  * Opens a rate limiter shared by all processes.
@@ -134,6 +130,7 @@ export class Limiter {
  * ```
  */
 export async function openLimiter(name: string, options: LimiterOptions): Promise<Limiter> {
+  checkArguments(arguments, "openLimiter(name, options)");
   checkOptions(options, ["kv", "policy", "limits"]);
   const limits = [options.limits].flat().map(checkLimit);
   if (limits.length === 0)

@@ -1,6 +1,7 @@
 /** The store's one-shot transactions. */
 
 import { invalidOption } from "../../base/validation.ts";
+import { guardArguments } from "../../calls/argument-guards.ts";
 import { FailedCheck } from "../../calls/transactions/run.ts";
 import type {
   AtomicOperation,
@@ -13,7 +14,7 @@ import type { JobOptions } from "../queue/job.ts";
 import type { Queue } from "../queue/queue.ts";
 import type { StoreLifecycle } from "./lifecycle.ts";
 import { checkCommand, isFailedCheck, type StoreCommand, type StoreKeyspace } from "./module.ts";
-import { deleteCommand, enqueueCommands, type StoreTtlOptions, withOptions } from "./steps.ts";
+import { enqueueCommands, type StoreTtlOptions, withOptions } from "./steps.ts";
 
 /** The outcome of an atomic operation: one result per step, or a failed check and no change. */
 export type StoreCommitResult<Results extends unknown[] = unknown[]> =
@@ -138,8 +139,7 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
    * @param key - The key to delete.
    */
   delete(key: Key): StoreAtomicOperation<Value, WithResult<Results, boolean>> {
-    const given = arguments;
-    return this.append(key, () => deleteCommand(given));
+    return this.append(key, () => ({ type: "delete" }));
   }
 
   /**
@@ -186,6 +186,12 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
     return Object.defineProperty({ ok: false } as const, "step", { value: outcome.step });
   }
 
+  /** @internal Makes `commit` fail with this error. */
+  invalidate(error: unknown): this {
+    this.operation.invalidate(error);
+    return this;
+  }
+
   private append(key: Key, build: () => StoreCommand): never {
     try {
       const command = build();
@@ -197,3 +203,19 @@ export class StoreAtomicOperation<Value = unknown, Results extends unknown[] = N
     return this as never;
   }
 }
+
+guardArguments(
+  StoreAtomicOperation,
+  "atomic()",
+  {
+    check: "key, expected",
+    get: "key",
+    set: "key, value, options",
+    increment: "key, amount, options",
+    delete: { takes: "key", remedy: "Call it once for each key, without options." },
+    expire: "key, ttl",
+    enqueue: { takes: "queue, data, options", remedy: "Jobs have no name: put it in the data." },
+  },
+  { remedy: "Pass options such as an id to commit().", fails: (error, it) => it.invalidate(error) },
+);
+guardArguments(StoreAtomicOperation, "atomic()", { commit: "options" });

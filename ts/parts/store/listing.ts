@@ -1,7 +1,7 @@
 /** The store's calls that select keys by order, and the index that they build on demand. */
 
 import { copyOptions } from "../../base/copy-options.ts";
-import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
+import { checkOptions, invalidOption } from "../../base/validation.ts";
 import {
   type Key,
   type ListEntry,
@@ -52,7 +52,7 @@ export class StoreListing {
   /** @param args - The arguments of `Store.list`. */
   page(args: ArrayLike<unknown>): Promise<ListPage<Key, unknown>> {
     return this.lifecycle.run(() => {
-      const options = listOptionsOf("list", args);
+      const options = listOptionsOf(args);
       return this.withIndex(() => this.keyspace.list(options), options.signal);
     });
   }
@@ -66,7 +66,7 @@ export class StoreListing {
     args: ArrayLike<unknown>,
   ): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
     const { keyspace, lifecycle } = this;
-    const options = listOptionsOf("entries", args);
+    const options = listOptionsOf(args);
     const start = async () => {
       const entries = keyspace.entries(options);
       return { entries, first: await entries.next() };
@@ -107,13 +107,10 @@ export class StoreListing {
 }
 
 /** Converts the arguments of a listing to the options of its keyspace, which validates the rest. */
-export function listOptionsOf(
-  method: string,
-  args: ArrayLike<unknown>,
-): { query: "get"; signal?: AbortSignal | undefined } {
-  const remedy = "Pass the selector and the options as one object.";
-  const isStrict = method.startsWith("index.");
-  checkArguments(args, { usage: `store.${method}(options)`, count: 1, remedy, isStrict });
+export function listOptionsOf(args: ArrayLike<unknown>): {
+  query: "get";
+  signal?: AbortSignal | undefined;
+} {
   const { 0: options = {} } = args;
   checkOptions(options, LIST_OPTIONS);
   const { values = true, ...others } = options as StoreListOptions;

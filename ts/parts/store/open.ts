@@ -1,7 +1,7 @@
 /** Opens a store, on an existing node or on one of its own. */
 
 import { copyOptions } from "../../base/copy-options.ts";
-import { invalidOption, isPlainObject } from "../../base/validation.ts";
+import { checkArguments, invalidOption, isPlainObject } from "../../base/validation.ts";
 import type {
   FieldOf,
   IndexDeclarations,
@@ -65,6 +65,7 @@ export interface StoreOptions<Field extends string = any> extends NodeOptions {
 export async function openStore<Value = unknown>(
   options: StoreOptions<FieldOf<NoInfer<Value>>> = {},
 ): Promise<Store<Value>> {
+  checkArguments(arguments, "openStore(options)");
   if (!isPlainObject(options as unknown)) {
     throw invalidOption(
       "The argument of openStore",

@@ -1,6 +1,6 @@
 /** Builds the commands of a transaction's steps from their arguments. */
 import { copyValue } from "../../base/codec/value.ts";
-import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
+import { checkOptions, invalidOption } from "../../base/validation.ts";
 import type { JobOptions } from "../queue/job.ts";
 import type { AddJobCommand, Queue } from "../queue/queue.ts";
 import type { StoreCommand } from "./module.ts";
@@ -22,19 +22,11 @@ export function withOptions(
   return { ...command, ...options };
 }
 
-/** @throws `INVALID_OPTION` if the caller passed a second key */
-export function deleteCommand(args: ArrayLike<unknown>): StoreCommand {
-  checkArguments(args, { usage: "delete(key)", count: 1, remedy: "Call it once for each key." });
-  return { type: "delete" };
-}
-
 /** The call that adds a job. @throws `INVALID_OPTION` or `DATA_CLONE` */
 export function enqueueCommand(args: ArrayLike<unknown>): AddJobCommand {
   const [queue, data, options] = Array.from(args) as [Queue, unknown, JobOptions?];
   if (typeof queue?.addCommand !== "function")
     throw invalidOption("The first argument of enqueue", queue, "a queue from openQueue");
-  const remedy = "Jobs have no name: put it in the data.";
-  checkArguments(args, { usage: "enqueue(queue, data, options)", count: 3, remedy });
   return queue.addCommand(data, options);
 }
 

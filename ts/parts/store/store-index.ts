@@ -1,6 +1,8 @@
 /** The handle to a declared index of a store. */
+
 import { copyOptions } from "../../base/copy-options.ts";
-import { checkArguments, checkOptions } from "../../base/validation.ts";
+import { checkOptions } from "../../base/validation.ts";
+import { failsToIterate, guardArguments } from "../../calls/argument-guards.ts";
 import { CALL_OPTION_NAMES } from "../../config/options/call-options.ts";
 import type {
   CallOptions,
@@ -54,12 +56,6 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
   get(...args: unknown[]): Promise<ListEntry<Key, unknown> | undefined> {
     return this.lifecycle.run(() => {
       const [terms, options = {}] = args;
-      checkArguments(args, {
-        usage: "index.get(terms, options)",
-        count: 2,
-        remedy: "Pass several terms as one array.",
-        isStrict: true,
-      });
       checkOptions(options, CALL_OPTION_NAMES);
       return this.index.get(terms as never, {
         ...copyOptions(options as CallOptions),
@@ -81,7 +77,7 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
   /** As above, possibly without values. */
   list(options: StoreIndexListOptions<Terms>): Promise<ListPage<Key, Value | undefined>>;
   list(...args: unknown[]): Promise<ListPage<Key, unknown>> {
-    return this.lifecycle.run(() => this.index.list(listOptionsOf("index.list", args)));
+    return this.lifecycle.run(() => this.index.list(listOptionsOf(args)));
   }
 
   /**
@@ -104,7 +100,7 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
   private async *iterate(
     args: unknown[],
   ): AsyncGenerator<ListEntry<Key, unknown>, void, undefined> {
-    const entries = this.index.entries(listOptionsOf("index.entries", args));
+    const entries = this.index.entries(listOptionsOf(args));
     const read = () => this.lifecycle.run(() => entries.next());
     for (let next = await read(); !next.done; next = await read()) yield next.value;
   }
@@ -130,3 +126,13 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
     return this.lifecycle.run(() => Reflect.apply(this.index.status, this.index, args));
   }
 }
+
+const ONE_OBJECT = "Pass the selector and the options as one object.";
+
+guardArguments(StoreIndex, "index", {
+  get: { takes: "terms, options", remedy: "Pass several terms as one array.", isStrict: true },
+  list: { takes: "options", remedy: ONE_OBJECT, isStrict: true },
+  entries: { takes: "options", remedy: ONE_OBJECT, isStrict: true, fails: failsToIterate },
+  count: { takes: "options", remedy: ONE_OBJECT, isStrict: true },
+  status: { takes: "", remedy: "It describes the whole index.", isStrict: true },
+});

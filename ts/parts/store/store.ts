@@ -1,6 +1,7 @@
 /** The plain key-value store. */
 
-import { checkArguments, checkOptions, invalidOption } from "../../base/validation.ts";
+import { checkOptions, invalidOption } from "../../base/validation.ts";
+import { CLEANUP, failsToIterate, guardArguments, throws } from "../../calls/argument-guards.ts";
 import { BurstOptions } from "../../config/options/call-options.ts";
 import { Snapshot } from "../../node/api/snapshot.ts";
 import type {
@@ -177,12 +178,6 @@ export class Store<Value = unknown> implements AsyncDisposable {
     options?: Omit<StoreWriteOptions, "id">,
   ): Promise<void> {
     await this.lifecycle.run(() => {
-      checkArguments(arguments, {
-        usage: "store.setMany(entries, options)",
-        count: 2,
-        remedy: "Pass the entries as one array.",
-        isStrict: true,
-      });
       if (options !== undefined) checkOptions(options, MANY_OPTIONS);
       const { ttl, ...call } = options ?? {};
       const pairs = "[key, value] pairs, such as a Map or Object.entries(object)";
@@ -288,12 +283,6 @@ export class Store<Value = unknown> implements AsyncDisposable {
     options?: Omit<CommandOptions, "id">,
   ): Promise<number> {
     return this.lifecycle.run(async () => {
-      checkArguments(arguments, {
-        usage: "store.deleteMany(keys, options)",
-        count: 2,
-        remedy: "Pass the keys as one array.",
-        isStrict: true,
-      });
       if (options !== undefined) checkOptions(options, DELETE_MANY_OPTIONS);
       // A byte array is one key, although it is iterable.
       if (ArrayBuffer.isView(keys)) throw invalidOption("The list of keys", keys, "an array");
@@ -519,12 +508,6 @@ export class Store<Value = unknown> implements AsyncDisposable {
    * @returns The handle, with `list`, `entries` and `count`.
    */
   index(name: string): StoreIndex<Value> {
-    checkArguments(arguments, {
-      usage: "store.index(name)",
-      count: 1,
-      remedy: "Pass the terms to its list or get, and declare its fields when you open the store.",
-      isStrict: true,
-    });
     return new StoreIndex(this.keyspace.index(name), this.lifecycle);
   }
 
@@ -570,11 +553,6 @@ export class Store<Value = unknown> implements AsyncDisposable {
    * @returns The keys, in no particular order.
    */
   async *keys(): AsyncGenerator<Key, void, undefined> {
-    checkArguments(arguments, {
-      usage: "store.keys()",
-      count: 0,
-      remedy: "Use entries({ prefix }) to select keys.",
-    });
     const keys = this.keyspace.keys();
     try {
       for (;;) {
@@ -643,3 +621,35 @@ export class Store<Value = unknown> implements AsyncDisposable {
     return this.keyspace.command(key, command, call) as Promise<T>;
   }
 }
+
+const ONE_OBJECT = "Pass the selector and the options as one object.";
+
+guardArguments(Store, "store", {
+  get: "key, options",
+  getMany: "keys, options",
+  set: "key, value, options",
+  setMany: { takes: "entries, options", remedy: "Pass the entries as one array.", isStrict: true },
+  setIfAbsent: "key, value, options",
+  compareAndSet: "key, expected, value, options",
+  increment: "key, amount, options",
+  delete: "key, options",
+  deleteMany: { takes: "keys, options", remedy: "Pass the keys as one array.", isStrict: true },
+  ttl: "key, options",
+  expire: "key, ttl, options",
+  atomic: { takes: "operation", fails: throws },
+  transaction: "callback, options",
+  snapshot: "callback, options",
+  in: { takes: "transaction", fails: throws },
+  list: { takes: "options", remedy: ONE_OBJECT },
+  entries: { takes: "options", remedy: ONE_OBJECT, fails: failsToIterate },
+  index: {
+    takes: "name",
+    remedy: "Pass the terms to its list or get, and declare its fields when you open the store.",
+    isStrict: true,
+    fails: throws,
+  },
+  count: { takes: "options", remedy: ONE_OBJECT },
+  keys: { takes: "", remedy: "Use entries({ prefix }) to select keys.", fails: failsToIterate },
+  watch: { takes: "options", fails: throws },
+  close: CLEANUP,
+});

@@ -1,12 +1,13 @@
 /** The store's methods inside an interactive transaction. */
 
 import { invalidOption, rejectOnThrow } from "../../base/validation.ts";
+import { guardArguments, throws } from "../../calls/argument-guards.ts";
 import type { Key, Transaction } from "../../node/core-api.ts";
 import type { JobOptions } from "../queue/job.ts";
 import type { Queue } from "../queue/queue.ts";
 import type { StoreIncrementOptions } from "./atomic.ts";
 import { checkCommand, type StoreCommand, type StoreKeyspace } from "./module.ts";
-import { deleteCommand, enqueueCommand, type StoreTtlOptions, withOptions } from "./steps.ts";
+import { enqueueCommand, type StoreTtlOptions, withOptions } from "./steps.ts";
 
 /**
  * A store's view of a transaction, from `Store.transaction` or `Store.in`. The methods match those
@@ -79,8 +80,7 @@ export class StoreTransaction<Value = unknown> {
 
   /** Deletes one key, and resolves to whether it existed. */
   delete(key: Key): Promise<boolean> {
-    const given = arguments;
-    return this.send(key, () => deleteCommand(given));
+    return this.send(key, () => ({ type: "delete" }));
   }
 
   /** Resolves to the remaining milliseconds, `Infinity` without a TTL, or `undefined` if missing. */
@@ -112,6 +112,24 @@ export class StoreTransaction<Value = unknown> {
   }
 }
 
+guardArguments(
+  StoreTransaction,
+  "tx",
+  {
+    get: "key",
+    getMany: "keys",
+    set: "key, value, options",
+    setIfAbsent: "key, value, options",
+    compareAndSet: "key, expected, value, options",
+    increment: "key, amount, options",
+    delete: { takes: "key", remedy: "Call it once for each key, without options." },
+    ttl: "key",
+    expire: "key, ttl",
+    enqueue: { takes: "queue, data, options", remedy: "Jobs have no name: put it in the data." },
+  },
+  { remedy: "Pass options such as an id to transaction()." },
+);
+
 /**
  * Writes without a result, from `StoreTransaction.defer`. They run at the commit, on the keys' values
  * at that moment, so the callback does not see them. An invalid argument throws at once.
@@ -138,7 +156,7 @@ export class StoreDeferredWrites<Value = unknown> {
 
   /** Deletes one key. */
   delete(key: Key): void {
-    this.add(key, deleteCommand(arguments));
+    this.add(key, { type: "delete" });
   }
 
   private add(key: Key, command: StoreCommand): void {
@@ -146,3 +164,14 @@ export class StoreDeferredWrites<Value = unknown> {
     this.transaction.defer(this.keyspace, key, command);
   }
 }
+
+guardArguments(
+  StoreDeferredWrites,
+  "tx.defer",
+  {
+    set: "key, value, options",
+    increment: "key, amount, options",
+    delete: { takes: "key", remedy: "Call it once for each key, without options." },
+  },
+  { remedy: "Pass options such as an id to transaction().", fails: throws },
+);

@@ -1,10 +1,12 @@
 /** An in-process cluster with fault injection, for application tests. */
+
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { MovedShard, ShardInformation } from "../../../admin/types.ts";
 import { RaftKVError } from "../../../base/errors.ts";
 import { checkArguments } from "../../../base/validation.ts";
+import { CLEANUP, guardArguments, throws } from "../../../calls/argument-guards.ts";
 import { checkZone } from "../../../config/options/checks.ts";
 import { TestClock } from "./clock.ts";
 import { ClusterNode, type TestNode, unknownNodeError } from "./node.ts";
@@ -72,9 +74,6 @@ export class TestCluster implements AsyncDisposable {
    * @throws `INVALID_ARGUMENT` if the node is not in this cluster.
    */
   async kill(node: TestNode): Promise<void> {
-    if (arguments[1] instanceof ClusterNode && arguments[1] !== node) {
-      throw new RaftKVError("INVALID_ARGUMENT", "kill(node) takes one node: call it once for each");
-    }
     await this.checkNode(node).kill();
   }
 
@@ -86,12 +85,6 @@ export class TestCluster implements AsyncDisposable {
    * @throws `INVALID_ARGUMENT` if the node is not in this cluster.
    */
   async restart(node: TestNode): Promise<void> {
-    if (arguments[1] instanceof ClusterNode && arguments[1] !== node) {
-      throw new RaftKVError(
-        "INVALID_ARGUMENT",
-        "restart(node) takes one node: call it once for each",
-      );
-    }
     const own = this.checkNode(node);
     await own.close();
     await this.launch(own);
@@ -105,11 +98,6 @@ export class TestCluster implements AsyncDisposable {
    * @throws `INVALID_ZONE` if the zone is invalid.
    */
   async addNode(zone?: string): Promise<TestNode> {
-    checkArguments(arguments, {
-      usage: "cluster.addNode(zone)",
-      count: 1,
-      remedy: "Set node options in createTestCluster().",
-    });
     this.checkOpen();
     if (zone != null) checkZone(zone);
     const [address] = (await freeAddresses(1)) as [string];
@@ -236,11 +224,6 @@ export class TestCluster implements AsyncDisposable {
    * @throws `INVALID_ARGUMENT` if `look` is not a function.
    */
   async waitFor<T>(what: string, look: Look<T>): Promise<T> {
-    checkArguments(arguments, {
-      usage: "cluster.waitFor(what, look)",
-      count: 2,
-      remedy: "Set the timeout in createTestCluster().",
-    });
     if (typeof look !== "function") {
       const message = 'waitFor takes a description and a function: waitFor("a mail", () => ...)';
       throw new RaftKVError("INVALID_ARGUMENT", message);
@@ -372,6 +355,21 @@ export class TestCluster implements AsyncDisposable {
   }
 }
 
+guardArguments(TestCluster, "cluster", {
+  advanceTime: { takes: "milliseconds", fails: throws },
+  kill: { takes: "node", remedy: "Call it once for each node." },
+  restart: { takes: "node", remedy: "Call it once for each node." },
+  addNode: { takes: "zone", remedy: "Set node options in createTestCluster()." },
+  block: { takes: "from, to", fails: throws },
+  heal: { takes: "", isCleanup: true, fails: throws },
+  split: "keyspace, shard",
+  merge: "keyspace, shard",
+  leaderOf: "group, seenBy",
+  settled: "",
+  waitFor: { takes: "what, look", remedy: "Set the timeout in createTestCluster()." },
+  close: CLEANUP,
+});
+
 /**
  * Starts a cluster of real nodes in this process.
  *
@@ -387,6 +385,7 @@ export class TestCluster implements AsyncDisposable {
  * ```
  */
 export async function createTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+  checkArguments(arguments, "createTestCluster(options)");
   const settings = resolveClusterOptions(options);
   for (let left = PORT_ATTEMPTS; ; left--) {
     const folder = await mkdtemp(join(tmpdir(), "raft-kv-testing-"));

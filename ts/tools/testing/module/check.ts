@@ -1,10 +1,12 @@
 /**
  * Checks a `ValuePerKey` module by running it twice on equal input, with a shard's own executor.
  */
+
 import { isPromise } from "node:util/types";
 import { comparableText, copyValue, type Key, keyIdentity } from "../../../base/codec/index.ts";
 import { withLegacyRules } from "../../../base/codec/legacy-rules.ts";
 import { RaftKVError } from "../../../base/errors.ts";
+import { checkArguments } from "../../../base/validation.ts";
 import { checkModule } from "../../../config/options/checks.ts";
 import { callChecks } from "../../../config/options/define-value.ts";
 import { ReplicaContext } from "../../../replica/machine/context.ts";
@@ -71,6 +73,10 @@ export function checkValuePerKey<Value, Key, Command, Ret, Query, QueryRet, Plai
   module: ValuePerKey<Value, Key, Command, Ret, Query, QueryRet> | PlainModule<Plain>,
   examples: ModuleExamples<Value, Key, Command, Ret, Query, QueryRet>,
 ): ModuleReport {
+  checkArguments(arguments, {
+    usage: "checkValuePerKey(module, examples)",
+    remedy: "Pass the options with the examples.",
+  });
   const resolved = resolveExamples(examples);
   checkModule(module, resolved.hook);
   return new ModuleCheck(module as ValuePerKey, resolved).run();
@@ -92,6 +98,10 @@ export function assertValuePerKey<Value, Key, Command, Ret, Query, QueryRet, Pla
   module: ValuePerKey<Value, Key, Command, Ret, Query, QueryRet> | PlainModule<Plain>,
   examples: ModuleExamples<Value, Key, Command, Ret, Query, QueryRet>,
 ): ModuleReport {
+  checkArguments(arguments, {
+    usage: "assertValuePerKey(module, examples)",
+    remedy: "Pass the options with the examples.",
+  });
   const report = checkValuePerKey(module, examples);
   if (report.ok) return report;
   throw new RaftKVError("INVALID_MODULE", String(report));
