@@ -66,23 +66,37 @@ it.each(["an earlier", "its last"])(
     await vi.advanceTimersByTimeAsync(400);
     stalling.isDead = true;
     const waitMs = await waitOfAnother();
-    expect(waitMs).toBeGreaterThan(500);
+    // The stall itself has outlasted the turn in which it happened.
+    expect(waitMs > 500).toBe(when === "an earlier");
     expect(waitMs).toBeLessThan(1_100);
   },
 );
 
-it.each([0, 1_500])("keeps the turn of slow work, with a latency of %i ms", async (latencyMs) => {
-  void start(latencyMs).lock.run(() => pause(4_000));
-  expect(await waitOfAnother()).toBeGreaterThanOrEqual(4_000 + latencyMs);
-});
+/** Starts a process whose last work took three seconds. */
+async function startSlow(latencyMs = 0) {
+  const slow = start(latencyMs);
+  void slow.lock.run(() => pause(3_000));
+  await vi.advanceTimersByTimeAsync(10_000);
+  return slow;
+}
 
-it("takes the turn from work that is stuck", async () => {
+it.each([0, 1_500])(
+  "renews the turn of a slow process with a latency of %i ms",
+  async (latency) => {
+    void (await startSlow(latency)).lock.run(() => pause(4_000));
+    expect(await waitOfAnother()).toBeGreaterThanOrEqual(4_000 + latency);
+  },
+);
+
+it("takes the turn from work that is much slower than the last", async () => {
   void start().lock.run(() => NEVER);
-  expect(await waitOfAnother()).toBeLessThan(11_100);
+  expect(await waitOfAnother()).toBeLessThan(1_400);
+  void (await startSlow()).lock.run(() => NEVER);
+  expect(await waitOfAnother()).toBeLessThan(6_100);
 });
 
 it("lengthens the turn of a process whose event loop is always late", async () => {
-  void start().lock.run(() => NEVER);
+  void start(60_000).lock.run(() => NEVER);
   for (let renewals = 0; renewals < 3; renewals++) {
     stalledMs += 1_500;
     await vi.advanceTimersByTimeAsync(340);

@@ -8,7 +8,7 @@ import { ASK_AGAIN } from "./turn-order.ts";
 /** How long a turn lasts without a renewal, and so how long a crash holds up the other processes. */
 const TURN_MS = 1_000;
 const RENEWAL_INTERVAL_MS: number = TURN_MS / 3;
-/** Work that takes longer may be stuck, and loses its turn. */
+/** The longest that work keeps a turn, however slow the process is. */
 const WORK_MS_MAX = 10_000;
 /** An event loop that delays this many renewals in a row is slow, rather than briefly stalled. */
 const LATE_RENEWALS = 3;
@@ -31,8 +31,9 @@ export class ArchiveLock {
   private readonly process = randomUUID();
   private readonly pending = new Map<() => Promise<unknown>, Pending>();
   private isRunning = false;
-  /** When the work of the current turn began. */
-  private workingSince: number | undefined;
+  /** Twice the duration of the last turn's work. Work that takes longer may be stuck. */
+  private allowedMs = 0;
+  private renewsUntil = Number.POSITIVE_INFINITY;
 
   constructor(connection: QueueConnection) {
     this.connection = connection;
@@ -61,7 +62,7 @@ export class ArchiveLock {
         this.pending.clear();
       }
       clearInterval(renewals);
-      this.workingSince = undefined;
+      this.renewsUntil = Number.POSITIVE_INFINITY;
       // Not awaited: the next request is ordered after it, and otherwise the turn expires.
       void this.request(0).catch(() => {});
     }
@@ -80,7 +81,7 @@ export class ArchiveLock {
       gaps.shift();
       gaps.push(now - renewedAt);
       renewedAt = now;
-      if (now - (this.workingSince ?? now) > WORK_MS_MAX) return;
+      if (now > this.renewsUntil) return;
       const duration = Math.min(WORK_MS_MAX, Math.max(TURN_MS, Math.ceil(2 * Math.min(...gaps))));
       void this.request(duration).catch(() => {});
     }, RENEWAL_INTERVAL_MS).unref();
@@ -103,12 +104,14 @@ export class ArchiveLock {
   /** Starts no work after a quarter of a turn, since other processes may be waiting. */
   private async runSome(): Promise<void> {
     const since = performance.now();
-    this.workingSince = since;
+    // The turn may have begun a renewal ago, and outlasts the last one.
+    this.renewsUntil = since + Math.max(RENEWAL_INTERVAL_MS, this.allowedMs - TURN_MS);
     for (const [work, { resolve, reject }] of this.pending) {
       this.pending.delete(work);
       await work().then(resolve, reject);
       if (performance.now() - since > TURN_MS / 4) break;
     }
+    this.allowedMs = Math.min(WORK_MS_MAX, 2 * (performance.now() - since));
   }
 
   private request(duration: number): Promise<number | null> {
