@@ -39,6 +39,7 @@ test("queries and counts by prefix and range, and prints keys as other commands 
   ]);
   await store.setMany(Array.from({ length: 1_100 }, (_, age) => [age, { team: "many", age }]));
   expect(await lines("query store age many --limit 1050")).toHaveLength(1_050);
+  await store.set("unknown", { team: "many", age: null });
   expect(await lines("count store age many --start 100")).toEqual(["1000"]);
 });
 
