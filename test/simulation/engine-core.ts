@@ -473,14 +473,15 @@ function keyOf({ group, key }: SubmittedRecord): string {
 }
 
 /** The native shard settings in a descriptor, or `null` if the state lives in JavaScript. */
-function nativeSettings(descriptor: Uint8Array | undefined): NativeShardSettings | null {
+export function nativeSettings(descriptor: Uint8Array | undefined): NativeShardSettings | null {
   const length = descriptor === undefined ? 0 : shardPrefixLength(descriptor);
   if (descriptor === undefined || length === 0) return null;
   const own = decodeValue(descriptor.subarray(length));
   return (own as { readonly settings: { readonly kept: NativeShardSettings } }).settings.kept;
 }
 
-function piecesOf(shard: StandaloneShard): Uint8Array[] {
+/** A shard's state, as the pieces of a snapshot. */
+export function piecesOf(shard: StandaloneShard): Uint8Array[] {
   const state = shard.state();
   const pieces: Uint8Array[] = [];
   for (let piece = state.next(); piece !== null; piece = state.next()) pieces.push(piece);

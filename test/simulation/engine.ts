@@ -19,30 +19,17 @@ import { CommandLogForwarder, type Forwarder } from "./forwarder.ts";
 import { eventFrames, recordsOf, type SubmittedRecord, setHash } from "./frames.ts";
 import { SimulatedGroup } from "./group.ts";
 import { NativeForwarder } from "./native-forwarder.ts";
-import { NativeShardEngine } from "./native-shard-engine.ts";
+import { ViewEngine } from "./views.ts";
 
 const ROUND_WAIT_MS_MAX = 10;
 
 const refusal = (code: "NO_LEADER" | "NOT_FOUND" | "TIMEOUT", message: string) =>
   new RaftKVError(code, message, { outcome: code === "TIMEOUT" ? "unknown" : "not applied" });
 
-function noSnapshotReads(): never {
-  throw new Error("snapshot reads are not simulated");
-}
-
 /** Implements the engine's interface and event encoding over simulated groups and links. */
-export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
+export class SimulatedEngine extends ViewEngine implements NativeEngine {
   /** The groups whose batches wait for a round. */
   private readonly held = new Set<number>();
-
-  readonly pinShards = noSnapshotReads;
-  readonly holdProposals = noSnapshotReads;
-  readonly bytesRetained = noSnapshotReads;
-  readonly viewRecord = noSnapshotReads;
-  readonly viewChunks = noSnapshotReads;
-  readonly viewKeys = noSnapshotReads;
-  readonly listView = noSnapshotReads;
-  readonly selectInView = noSnapshotReads;
 
   identity(): Identity {
     const { cluster, node, incarnation } = this.disk;
@@ -243,7 +230,7 @@ export class SimulatedEngine extends NativeShardEngine implements NativeEngine {
       role: isLeader ? "leader" : group.voters.includes(this.node) ? "follower" : "learner",
       ...{ term: group.term, leader: group.leader, changing: false },
       voterSets: [group.voters],
-      lastIndex: group.log.length,
+      lastIndex: group.log.length + (isLeader ? group.uncommitted : 0),
       lastTerm: group.log.at(-1)?.term ?? 0,
       bound: this.isBound(id),
       members: [...group.voters.map(member(true)), ...group.learners.map(member(false))],

@@ -70,6 +70,11 @@ export class SimulatedGroup {
     return [...this.voters, ...this.learners];
   }
 
+  /** The entries in the leader's log that have yet to commit. */
+  get uncommitted(): number {
+    return this.appended.length;
+  }
+
   /** The voters that have the module bound. */
   get boundVoters(): number[] {
     return this.voters.filter((node) => this.world.engine(node)?.isBound(this.id));

@@ -1,4 +1,5 @@
 /** Bugs that the simulation must detect. Each temporarily replaces a method with a faulty one. */
+import { CutParticipant } from "../../ts/admin/backup/cut-participant.ts";
 import { BackupScans } from "../../ts/admin/backup/scans.ts";
 import { Coordinator } from "../../ts/calls/transactions/coordinator.ts";
 import { PlannedKey } from "../../ts/calls/transactions/plan.ts";
@@ -9,6 +10,7 @@ import { Lanes } from "../../ts/calls/write/lanes.ts";
 import { RetryBatcher } from "../../ts/calls/write/retries.ts";
 import { RangeTransfer } from "../../ts/cluster/resharding/transfer.ts";
 import { ShardOptions } from "../../ts/node/keyspaces/shard-options.ts";
+import { Snapshots } from "../../ts/node/keyspaces/snapshots.ts";
 import { Lock } from "../../ts/parts/lock/lock.ts";
 import { Host } from "../../ts/replica/host/host.ts";
 import { Leases } from "../../ts/replica/host/leases.ts";
@@ -371,6 +373,45 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
   },
 ];
 
+const SNAPSHOT_BUGS: readonly KnownBug[] = [
+  {
+    name: "a snapshot does not pause transactions",
+    inject: () => patch(ShardTransactions.prototype, "pause", () => () => NO_PAUSE),
+    violation: /a snapshot (holds half of|missed) t\d+/,
+    seed: 1,
+  },
+  {
+    name: "the logs grow while a snapshot's shards are pinned",
+    inject: () => patch(CutParticipant.prototype, "freeze", () => async () => undefined),
+    violation: /a snapshot has t\d+ without its cause/,
+    seed: 1,
+  },
+  {
+    name: "a snapshot shares a cut that began before its call",
+    inject: () => patch(Snapshots.prototype, "join", joinCutInFlight),
+    violation: /a snapshot missed t\d+/,
+    seed: 1,
+  },
+];
+
+type SharedCut = { readonly cut: Promise<unknown>; users: number };
+
+function joinCutInFlight(real: (keyspaces: unknown) => SharedCut) {
+  const inFlight = new WeakMap<Snapshots, SharedCut>();
+  return function (this: Snapshots, keyspaces: unknown): SharedCut {
+    const earlier = inFlight.get(this);
+    if (earlier !== undefined) {
+      earlier.users++;
+      return earlier;
+    }
+    const shared = real.call(this, keyspaces);
+    const forget = () => inFlight.delete(this);
+    inFlight.set(this, shared);
+    shared.cut.then(forget, forget);
+    return shared;
+  };
+}
+
 const TASK_BUGS: readonly KnownBug[] = [
   {
     name: "a query misses a write that a listing has shown",
@@ -406,6 +447,7 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
   ...NATIVE_SHARD_BUGS,
   ...TASK_BUGS,
   ...TRANSACTION_BUGS.map((bug) => ({ ...bug, tasks: ["transactions"] as const })),
+  ...SNAPSHOT_BUGS.map((bug) => ({ ...bug, tasks: ["snapshots"] as const })),
   ...COMMAND_LOG_BUGS.map((bug) => ({ ...bug, tasks: ["groups"] as const })),
   {
     name: "a lock is renewed only locally",

@@ -239,7 +239,7 @@ export class NativeShardEngine extends EngineCore {
   }
 
   /** Sometimes simulates a background read, with a delay before and after it. */
-  private page(waits: boolean, read: () => Buffer | null | undefined): Page {
+  protected page(waits: boolean, read: () => Buffer | null | undefined): Page {
     if (waits || !this.world.time.chance(EVICTED_PROBABILITY)) return read() ?? null;
     return this.fetchRecord()
       .then(() => read() ?? null)

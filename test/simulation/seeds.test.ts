@@ -7,7 +7,7 @@
  * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries),
  * "puts" (puts beside commands and transactions),
  * "transactions" (transactions as the only background task), "indexes" (races for the terms of a
- * unique index) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
+ * unique index), "snapshots" (snapshot reads beside transactions) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
  */
 
 import { afterAll, expect, test } from "vitest";
@@ -60,6 +60,15 @@ test.each(isWanted("indexes") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? count
     const { tasks } = await simulate(seed, { duration, tasks: ["indexes"], callersPerNode: 1 });
     expect(tasks.get("final comparison: done")).toBe(1);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, indexes`, tasks);
+  },
+);
+
+test.each(isWanted("snapshots") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? count : 2) : [])(
+  "all invariants hold for seed %i, mode snapshots",
+  async (seed) => {
+    const { tasks } = await simulate(seed, { duration, tasks: ["snapshots"], callersPerNode: 0 });
+    expect(tasks.get("final snapshot: done")).toBe(1);
+    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, snapshots`, tasks);
   },
 );
 

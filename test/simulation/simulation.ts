@@ -86,7 +86,7 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const expectLess = allowLoadShedding();
   const realTurns = simulateTurns(simulation.time, seed % 5 < 2);
   const { duration = DURATION } = options;
-  const only = ["transactions", "backlog", "indexes"].find(
+  const only = ["transactions", "backlog", "indexes", "snapshots"].find(
     (kind) => kind === options.tasks?.join(),
   );
   const way = only ?? "kept";

@@ -16,6 +16,7 @@ export type TaskKind =
   | "listings"
   | "pauses"
   | "indexes"
+  | "snapshots"
   | "backlog";
 
 export interface RunOptions {

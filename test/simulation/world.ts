@@ -9,6 +9,10 @@ import { eventFrames } from "./frames.ts";
 import type { Entry, SimulatedGroup } from "./group.ts";
 import type { Owner, VirtualTime } from "./virtual-time.ts";
 
+/** With `delaysCalls`, the share of delayed RPCs and their longest delay. */
+const DELAYED_CALLS = 0.15;
+const DELAYED_CALL_MS_MAX = 60;
+
 /** The current fault settings. */
 export interface Chaos {
   /** Probability of losing a message or its response. Half of the lost messages arrive late. */
@@ -17,6 +21,8 @@ export interface Chaos {
   doubled: number;
   /** Probability of delaying replication to a member. */
   slow: number;
+  /** Whether some RPCs take longer than several writes do. */
+  delaysCalls: boolean;
   /** Whether commands stay in order across rejections; see `forwarder.ts`. */
   keepsOrder: boolean;
   /** Log entries retained before a snapshot. */
@@ -31,7 +37,14 @@ export class World {
   readonly time: VirtualTime;
   readonly groups = new Map<number, SimulatedGroup>();
   readonly addresses = new Map<string, number>();
-  readonly chaos: Chaos = { lost: 0, doubled: 0, slow: 0, keepsOrder: true, logKept: 20 };
+  readonly chaos: Chaos = {
+    lost: 0,
+    doubled: 0,
+    slow: 0,
+    delaysCalls: false,
+    keepsOrder: true,
+    logKept: 20,
+  };
   readonly watchers: Watcher[] = [];
   /** The end of the trace, for failure reports. */
   readonly recent: string[] = [];
@@ -258,7 +271,8 @@ export class World {
         });
       fail("TIMEOUT", "no answer", timeoutMs);
       if (time.chance(chaos.lost)) return;
-      time.schedule(undefined, time.between(0.2, 3), () => {
+      const most = chaos.delaysCalls && time.chance(DELAYED_CALLS) ? DELAYED_CALL_MS_MAX : 3;
+      time.schedule(undefined, time.between(0.2, most), () => {
         const engine = this.engines.get(to);
         if (engine === undefined) {
           fail("NO_LEADER", "not sent", time.between(0.2, 3));

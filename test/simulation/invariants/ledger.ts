@@ -2,6 +2,7 @@
  * Transactions are atomic, strictly serializable and applied once, and their outcomes are truthful
  * (docs/guide/guarantees.md). Each account lists its entries, so a value shows its whole history.
  */
+import assert from "node:assert/strict";
 
 /** The ID of a transfer, and the amount that it added to one account. */
 export type LedgerEntry = readonly [id: string, amount: number];
@@ -9,10 +10,19 @@ export type LedgerEntry = readonly [id: string, amount: number];
 /** The entries of some accounts, as one call found them. */
 export type LedgerView = ReadonlyMap<string, readonly LedgerEntry[]>;
 
+/** What the scans of one keyspace found in a snapshot. */
+export interface LedgerScan {
+  readonly entries: LedgerView;
+  readonly keys: readonly string[];
+  readonly count: number;
+}
+
 /** A transfer. Its amounts add up to zero. */
 export interface Transfer {
   readonly id: string;
   readonly amounts: ReadonlyMap<string, number>;
+  /** The entries of each account that had been acknowledged or read before it was sent. */
+  readonly causes: ReadonlyMap<string, readonly string[]>;
   /** Unknown until its caller is told otherwise. */
   outcome: "unknown" | "committed" | "not applied";
 }
@@ -26,7 +36,8 @@ export class LedgerChecker {
   private readonly known = new Map<string, readonly string[]>();
 
   begin(amounts: ReadonlyMap<string, number>): Transfer {
-    const transfer: Transfer = { id: `t${this.transfers.size}`, amounts, outcome: "unknown" };
+    const [id, causes] = [`t${this.transfers.size}`, new Map(this.known)];
+    const transfer: Transfer = { id, amounts, causes, outcome: "unknown" };
     this.transfers.set(transfer.id, transfer);
     return transfer;
   }
@@ -43,6 +54,35 @@ export class LedgerChecker {
       }
       this.checkWhole(what, view);
     };
+  }
+
+  /**
+   * A snapshot shows one moment between the call and the start of its callback
+   * (docs/guide/snapshots.md). Call this before the former and its result at the latter, which
+   * returns the check of a view of all accounts.
+   */
+  beginSnapshot(): () => (view: LedgerView, scans: readonly LedgerScan[]) => void {
+    const judge = this.beginRead("a snapshot");
+    return () => {
+      const sent = this.transfers.size;
+      return (view, scans) => {
+        judge(view);
+        const late = new Set([...this.transfers.keys()].slice(sent));
+        for (const id of new Set([...view.values()].flatMap(idsOf))) {
+          if (late.has(id)) throw new Error(`a snapshot has ${id}, which was sent after it began`);
+          this.checkCauses(id, view);
+        }
+        checkScans(view, scans);
+      };
+    };
+  }
+
+  private checkCauses(id: string, view: LedgerView): void {
+    for (const [account, causes] of this.transfers.get(id)?.causes ?? []) {
+      const missed = causes[view.get(account)?.length ?? 0];
+      if (missed !== undefined)
+        throw new Error(`a snapshot has ${id} without its cause ${missed} on ${account}`);
+    }
   }
 
   /** Records that a transfer was appended to exactly these lists. */
@@ -83,6 +123,24 @@ export class LedgerChecker {
       }
     }
   }
+}
+
+/** A view never changes, so later scans agree with its queries. */
+function checkScans(view: LedgerView, scans: readonly LedgerScan[]): void {
+  const existing = [...view].filter(([, entries]) => entries.length > 0);
+  assert.deepEqual(
+    {
+      entries: new Map(scans.flatMap(({ entries }) => [...entries])),
+      keys: scans.flatMap(({ keys }) => keys).sort(),
+      count: scans.reduce((sum, { count }) => sum + count, 0),
+    },
+    {
+      entries: new Map(existing),
+      keys: existing.map(([account]) => account).sort(),
+      count: existing.length,
+    },
+    "the scans of a snapshot differ from its queries",
+  );
 }
 
 /** Some order of all transfers must agree with the order on every account. */

@@ -31,7 +31,7 @@ import { type Program, Workers } from "./workers.ts";
 /** Probability that a run includes each kind of task. */
 const CHOSEN = 0.5;
 /** The kinds that are expensive, and run only in modes of their own. */
-const OWN_MODES: readonly TaskKind[] = ["backlog", "indexes"];
+const OWN_MODES: readonly TaskKind[] = ["backlog", "indexes", "snapshots"];
 /** How long the cluster may take to converge. */
 const CONVERGENCE_MS_MAX = 60_000;
 
@@ -90,7 +90,10 @@ export class BackgroundTasks {
     this.group = new TransientGroup(tasks, this.groups, this.workers);
     const parts = [LockTasks, QueueTasks, CacheTasks, PresenceTasks];
     this.parts = parts.map((Kind) => new Kind(world.time, tasks));
-    this.transactions = new TransactionTasks(world, tasks);
+    const hasSnapshots = options.tasks?.includes("snapshots") === true;
+    // The nodes of a cut otherwise pin their shards less than one write apart.
+    world.chaos.delaysCalls = hasSnapshots;
+    this.transactions = new TransactionTasks(world, tasks, hasSnapshots);
     this.backlog = new BacklogTasks(world.time, tasks);
     if (options.tasks?.includes("indexes")) this.indexes = new UniqueIndexTasks(world, tasks);
     const kinds: Record<TaskKind, Task[]> = {
@@ -109,6 +112,7 @@ export class BackgroundTasks {
       pauses: [staleLeaderTask(world, calls, keys)],
       backlog: this.backlog.all(),
       indexes: this.indexes?.all() ?? [],
+      snapshots: this.transactions.withSnapshots(),
     };
     // Pauses slow down every other task.
     const drawn = (Object.keys(kinds) as TaskKind[]).filter((kind) =>
@@ -137,7 +141,7 @@ export class BackgroundTasks {
   }
 
   private get hasTransactions(): boolean {
-    return this.kinds.includes("transactions");
+    return this.kinds.includes("transactions") || this.kinds.includes("snapshots");
   }
 
   /** Whether the main keyspace needs an ordered index. */

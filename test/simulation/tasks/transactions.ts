@@ -1,9 +1,11 @@
-/** Transfers between the accounts of two keyspaces, with audits, plain calls and backups. */
+/** Transfers between the accounts of two keyspaces, with audits, plain calls, backups and snapshots. */
 import { RaftKVError } from "../../../ts/base/errors.ts";
+import type { Snapshot } from "../../../ts/node/api/snapshot.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
 import {
   LedgerChecker,
   type LedgerEntry,
+  type LedgerScan,
   type LedgerView,
   type Transfer,
 } from "../invariants/ledger.ts";
@@ -52,7 +54,11 @@ export class TransactionTasks {
   /** Transfers with an idempotency key that are yet to be repeated. */
   private readonly unsettled: Transfer[] = [];
 
-  constructor(world: World, tasks: TaskRunner) {
+  private readonly isOrdered: boolean;
+
+  /** Snapshots can list and count only ordered keyspaces. */
+  constructor(world: World, tasks: TaskRunner, isOrdered: boolean) {
+    this.isOrdered = isOrdered;
     this.world = world;
     this.tasks = tasks;
   }
@@ -79,6 +85,19 @@ export class TransactionTasks {
     ];
   }
 
+  /** Snapshots beside transactions and chains of plain commands. */
+  withSnapshots(): Task[] {
+    const transfer = this.task("transfer", 100, (site) => this.transfer(site));
+    const chain = this.task("chain", 100, (site) => this.chain(site));
+    const snapshot = this.task("snapshot", 200, (site) => this.snapshot(site));
+    return [
+      ...[transfer, transfer, chain, chain, snapshot],
+      this.task("overlapping snapshots", 200, (site) => this.overlap(site)),
+      this.task("plain read", 30, (site) => this.read(site, this.someAccounts(1))),
+      this.task("ledger resharding", 2_000, (site) => this.reshard(site)),
+    ];
+  }
+
   /** Checks that recovery leaves nothing behind, and then the final values. */
   async finish(): Promise<void> {
     const { time, running } = this.world;
@@ -92,12 +111,15 @@ export class TransactionTasks {
       this.ledger.check(viewOf(ACCOUNTS, await Promise.all(values)));
     };
     await this.tasks.succeed(this.task("final read", 0, readAll));
+    if (!this.isOrdered) return;
+    await this.tasks.succeed(this.task("final snapshot", 0, (site) => this.snapshot(site)));
   }
 
   private task(name: string, pause: number, run: Task["work"]): Task {
     const work = async (site: TaskProcess) => {
       if (!this.opened.has(site.owner)) {
-        for (const name of KEYSPACES) await site.kv.openKeyspace(name, ledgerModule, null, POLICY);
+        for (const name of KEYSPACES)
+          await site.kv.openKeyspace(name, ledgerModule, null, POLICY, { ordered: this.isOrdered });
         this.opened.add(site.owner);
       }
       await run(site);
@@ -188,10 +210,7 @@ export class TransactionTasks {
     const declined = this.decline(site).catch((error: unknown) => {
       if (!(error instanceof RaftKVError && error.code === "COMMAND_FAILED")) throw error;
     });
-    const outcomes = await Promise.allSettled([...transfers, declined, this.read(site, ACCOUNTS)]);
-    const errors = outcomes.flatMap((it) => (it.status === "rejected" ? [it.reason] : []));
-    // An expected error must not hide a violation.
-    if (errors.length > 0) throw errors.find((it) => !(it instanceof RaftKVError)) ?? errors[0];
+    await settleAll([...transfers, declined, this.read(site, ACCOUNTS)]);
   }
 
   /** Repeats a transfer under its idempotency key, whose TTL needs clocks that agree. */
@@ -220,6 +239,37 @@ export class TransactionTasks {
     judge(viewOf(accounts, results));
   }
 
+  /** Each plain command is sent once the one before it is acknowledged. */
+  private async chain({ kv }: TaskProcess, most = ACCOUNTS.length): Promise<void> {
+    for (const account of this.someAccounts(most)) {
+      const transfer = this.ledger.begin(new Map([[account, 0]]));
+      const before = await kv.command(keyspaceOf(account), account, [transfer.id, 0]);
+      this.ledger.committed(transfer, viewOf([account], [before]));
+    }
+  }
+
+  /** Reads all accounts by key, and again after a while by every kind of scan. */
+  private async snapshot(site: TaskProcess): Promise<void> {
+    const beginRun = this.ledger.beginSnapshot();
+    const read = async (view: Snapshot) => {
+      const judge = beginRun();
+      const queries = ACCOUNTS.map((account) => view.query(keyspaceOf(account), account, "all"));
+      const found = viewOf(ACCOUNTS, await Promise.all(queries));
+      await this.tasks.maybeSleep(site, 2_000);
+      const scans = await Promise.all(KEYSPACES.map((name) => scan(view, name)));
+      return { judge, found, scans };
+    };
+    // Only the last run counts: one that lost a view is void.
+    const { judge, found, scans } = await site.kv.snapshot(KEYSPACES, read);
+    judge(found, scans);
+  }
+
+  /** The second snapshot must have a write that finished while the first was being taken. */
+  private async overlap(site: TaskProcess): Promise<void> {
+    const second = this.chain(site, 1).then(() => this.snapshot(site));
+    await settleAll([this.snapshot(site), second]);
+  }
+
   private async backUp(site: TaskProcess): Promise<void> {
     const judge = this.ledger.beginRead("a backup");
     const backups = await readBackups(
@@ -240,6 +290,26 @@ export class TransactionTasks {
     const maxKeysPerShard = this.tasks.chance.pick([1, POLICY.maxKeysPerShard])!;
     await kv.setKeyspacePolicy(KEYSPACES[0], { maxShards: POLICY.maxShards, maxKeysPerShard });
   }
+}
+
+/** Like `Promise.all`, but an expected error does not hide a violation. */
+async function settleAll(calls: readonly Promise<void>[]): Promise<void> {
+  const outcomes = await Promise.allSettled(calls);
+  const errors = outcomes.flatMap((it) => (it.status === "rejected" ? [it.reason] : []));
+  if (errors.length > 0) throw errors.find((it) => !(it instanceof RaftKVError)) ?? errors[0];
+}
+
+async function scan(view: Snapshot, name: string): Promise<LedgerScan> {
+  const keyspace = view.keyspace(name);
+  const entries = await Array.fromAsync(keyspace.entries({ query: "all" }));
+  return {
+    entries: viewOf(
+      entries.map(({ key }) => key as string),
+      entries.map(({ value }) => value),
+    ),
+    keys: (await Array.fromAsync(keyspace.keys())) as string[],
+    count: await keyspace.count(),
+  };
 }
 
 function stepsOf({ id, amounts }: Transfer): Step[] {

@@ -4,6 +4,7 @@ import { pollDelayMs } from "../../base/flow/backoff.ts";
 import { Deadline } from "../../base/flow/deadline.ts";
 import { repeatUntil } from "../../base/flow/retry.ts";
 import { ARRIVAL_MS_MAX, GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
+import { shareable } from "../../base/redaction.ts";
 import { DIRECTORY_NAME } from "../directory/state.ts";
 import type { NodeContext } from "../node-context.ts";
 import type { FleetGroup } from "../placement/group.ts";
@@ -115,10 +116,8 @@ export class InitialVoters {
       if (hasWaited) this.waiting--;
     }
     if (shortage === undefined) return;
-    throw new RaftKVError("NO_LEADER", `${name} cannot start: ${shortage}`, {
-      group: name,
-      outcome,
-    });
+    const message = `${name} cannot start: ${shortage}`;
+    throw shareable(new RaftKVError("NO_LEADER", message, { group: name, outcome }));
   }
 
   /** During a membership change only a replica knows the voters. Without one, assumes the worst. */

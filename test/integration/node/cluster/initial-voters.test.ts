@@ -2,14 +2,17 @@
  * A group has all available voters before its first command, in whatever order nodes start and bind
  * code. It never passes through a two-voter configuration, which tolerates no failure.
  */
-import { expect, it } from "vitest";
+
+import { expect, it, onTestFinished, vi } from "vitest";
 import type { NodeOptions, RaftKVNode } from "../../../../ts/index.ts";
+import { ClusterController } from "../../../../ts/node/core/cluster-controller.ts";
 import { freeAddresses, QUICK_CLUSTER } from "../support/cluster.ts";
 import { counterModule } from "../support/modules.ts";
 import { newNode } from "../support/nodes.ts";
 import { fleetOf, sumModule, votersOf, waitForPlacement } from "../support/placement.ts";
 
 const POLICY = { maxShards: 4 };
+const STALL_MS = 1_200;
 
 /** A node that records the number of voters after each membership change it logs. */
 class Member {
@@ -39,8 +42,16 @@ async function members(count: number): Promise<Member[]> {
   return seeds.map((listen) => new Member({ listen, seeds }));
 }
 
-it("groups have three voters from their first command when the nodes start together", async () => {
+it("groups have three voters from their first command when the nodes start together and stall", async () => {
   const all = await members(3);
+  // The process stands still as soon as the founder has registered, before any node can join.
+  const { start } = ClusterController.prototype;
+  const stall = vi.spyOn(ClusterController.prototype, "start");
+  onTestFinished(() => stall.mockRestore());
+  stall.mockImplementationOnce(function (this: ClusterController) {
+    start.call(this);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, STALL_MS);
+  });
   await Promise.all(all.map((member) => member.open("zone")));
   const { node } = all[0] as Member;
   expect(await node.kv.command("counts", "key", "add")).toBe(1);

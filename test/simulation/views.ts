@@ -1,0 +1,111 @@
+/** Pinned views of shards, which serve snapshot reads in the simulated engine. */
+import type { NativeEngine } from "../../ts/replica/addon/engine-types.ts";
+import type { Page } from "../../ts/replica/addon/pages.ts";
+import {
+  createStandaloneShard,
+  type StandaloneShard,
+} from "../../ts/replica/addon/standalone-shard.ts";
+import type { ShardView } from "../../ts/shard/leader/read/pinned-shard.ts";
+import { nativeSettings, piecesOf } from "./engine-core.ts";
+import { NativeShardEngine } from "./native-shard-engine.ts";
+
+/** A copy of a replica's Rust state. The real engine shares that state instead of copying it. */
+class SimulatedView implements ShardView {
+  /** Simulated shards stay far below the memory limit of snapshots. */
+  readonly bytes = 0;
+  shard: StandaloneShard | undefined;
+
+  constructor(shard: StandaloneShard) {
+    this.shard = shard;
+  }
+
+  close(): void {
+    this.shard = undefined;
+  }
+}
+
+function shardOf(view: ShardView): StandaloneShard {
+  const { shard } = view as SimulatedView;
+  if (shard === undefined) throw new Error("the view is closed");
+  return shard;
+}
+
+/** Entries that wait for the end of a hold. */
+interface Hold {
+  readonly proposals: Parameters<NativeShardEngine["propose"]>[];
+}
+
+/** Pins what the replicas have applied, which may lag their logs, and holds back proposals. */
+export class ViewEngine extends NativeShardEngine {
+  private readonly holds = new Map<number, Hold>();
+
+  pinShards(groups: readonly number[]): ShardView[] | null {
+    const views: ShardView[] = [];
+    for (const group of groups) {
+      const settings = nativeSettings(this.disk.stored.get(group)?.descriptor);
+      const open = this.open.get(group);
+      if (settings === null || open?.shard == null) return null;
+      const copy = createStandaloneShard(settings);
+      copy.restore(open.deliveredIndex, piecesOf(open.shard) as Buffer[]);
+      this.world.trace("pins", this.node, group, open.deliveredIndex);
+      views.push(new SimulatedView(copy));
+    }
+    return views;
+  }
+
+  /** A new hold replaces the group's previous one, and ends by itself. */
+  holdProposals(groups: readonly number[], milliseconds: number): void {
+    for (const group of groups) {
+      const hold = { proposals: this.holds.get(group)?.proposals ?? [] };
+      const end = () => {
+        if (this.holds.get(group) !== hold) return;
+        this.holds.delete(group);
+        for (const proposal of hold.proposals) super.propose(...proposal);
+      };
+      this.holds.set(group, hold);
+      if (milliseconds === 0) end();
+      else this.world.time.schedule(this.owner, milliseconds, end);
+    }
+  }
+
+  override propose(...proposal: Parameters<NativeShardEngine["propose"]>): void {
+    const [group, number, entry, byteLength, replies] = proposal;
+    const hold = this.holds.get(group);
+    if (hold === undefined) super.propose(...proposal);
+    else {
+      // The caller reuses its buffers.
+      const copy = Uint8Array.from(entry.subarray(0, byteLength));
+      hold.proposals.push([group, number, copy, byteLength, replies ? Buffer.from(replies) : null]);
+    }
+  }
+
+  async bytesRetained(view: ShardView): Promise<number> {
+    return view.bytes;
+  }
+
+  viewRecord(view: ShardView, key: Uint8Array, waits: boolean): Page {
+    const [shard, own] = [shardOf(view), Uint8Array.from(key)];
+    return this.page(waits, () => shard.findRecord(own));
+  }
+
+  viewChunks(view: ShardView, key: Uint8Array, numbers: readonly number[]): Buffer {
+    return shardOf(view).findChunks(key, [...numbers]);
+  }
+
+  viewKeys(view: ShardView, from: number, limit: number, now: number, waits: boolean): Page {
+    const shard = shardOf(view);
+    return this.page(waits, () => shard.keys(from, limit, now));
+  }
+
+  listView(...args: Parameters<NativeEngine["listView"]>): Page {
+    const [view, start, end, lower, upper, reverse, limit, now, waits, index] = args;
+    const shard = shardOf(view);
+    return this.page(waits, () => shard.list(start, end, lower, upper, reverse, limit, now, index));
+  }
+
+  selectInView(...args: Parameters<NativeEngine["selectInView"]>): Page {
+    const [view, start, end, lower, upper, limit, countAt, waits, index] = args;
+    const shard = shardOf(view);
+    return this.page(waits, () => shard.select(start, end, lower, upper, limit, countAt, index));
+  }
+}
