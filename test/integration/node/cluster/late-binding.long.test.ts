@@ -213,7 +213,11 @@ it("a new legacy group does not rely on a node without the code for its majority
   const { controller } = coreOf(first);
   await second.close();
   await eventually("the node to be unreachable", () => controller.unreachableNodes().size === 1);
-  await first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+  const added = first.fleet.addConsensusGroup("sum", 3, { module: sumModule });
+  await eventually("the group to wait for voters", () => controller.initialVoters.isWaiting);
+  expect(groupsOf(first)).toEqual([]);
+  await nodes[2]!.fleet.bindGroupModule("sum", sumModule);
+  await added;
   expect(await first.fleet.command("sum", "add")).toBe(1);
 });
 
