@@ -384,13 +384,13 @@ const SNAPSHOT_BUGS: readonly KnownBug[] = [
     name: "the logs grow while a snapshot's shards are pinned",
     inject: () => patch(CutParticipant.prototype, "freeze", () => async () => undefined),
     violation: /a snapshot has t\d+ without its cause/,
-    seed: 1,
+    seed: 2,
   },
   {
     name: "a snapshot shares a cut that began before its call",
     inject: () => patch(Snapshots.prototype, "join", joinCutInFlight),
     violation: /a snapshot missed t\d+/,
-    seed: 1,
+    seed: 3,
   },
 ];
 
