@@ -4,10 +4,13 @@ import type { TestNode } from "../../../ts/tools/testing/index.ts";
 import { newClient } from "../clients/members.ts";
 import { gatewayCoreOf } from "../node/support/internals.ts";
 import { failOnUnhandledErrors } from "../node/support/unhandled.ts";
-import { collect, eventually } from "../node/support/waiting.ts";
+import { collect, eventually, sleep } from "../node/support/waiting.ts";
 import { openBank, PATIENT, stall, startBank, waitUntilUnlocked } from "./bank.ts";
 
 failOnUnhandledErrors();
+
+/** Longer than a read waits for a lock, and too short for a recovery. */
+const SLOW_DECISION_MS = 750;
 
 /** Prepares on "bank" and decides on "vault". */
 function transfer({ kv }: Pick<TestNode, "kv">) {
@@ -128,4 +131,35 @@ it("a client can neither forge a draft nor resolve or recover intents", async ()
   await client.kv.transaction((tx) => tx.command("bank", "a", { add: 1 }));
   expect(replies).toMatchObject([...Array(4).fill({ type: "rejected" }), { type: "retry" }]);
   expect(await bank.query("a", "balance")).toBe(1);
+});
+
+it("a snapshot waits for slow transactions, although some key is always locked", async () => {
+  const { node, kv, bank, vault } = await startBank(1);
+  const router = gatewayCoreOf(node).transactionRouter;
+  const send = router.send.bind(router);
+  router.send = async (group, request, bytes) => {
+    if (request.type === "decide") await sleep(SLOW_DECISION_MS);
+    return send(group, request, bytes);
+  };
+  let isReading = true;
+  const keys = ["a", "b", "c"];
+  const writers = keys.map(async (key, at) => {
+    await sleep((at * SLOW_DECISION_MS) / keys.length);
+    while (isReading)
+      await kv
+        .atomic()
+        .command(bank, key, { add: 1 })
+        .command(vault, key, { add: 1 })
+        .commit(PATIENT);
+  });
+  try {
+    await sleep(SLOW_DECISION_MS);
+    const [inBank, inVault] = await kv.snapshot([bank, vault], (view) =>
+      Promise.all([bank, vault].map((it) => view.keyspace(it).queryMany(keys, "balance"))),
+    );
+    expect(inBank).toEqual(inVault);
+  } finally {
+    isReading = false;
+    await Promise.all(writers);
+  }
 });

@@ -12,6 +12,7 @@ import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { snapshotTime } from "../../shard/leader/read/reads.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import type { Pause } from "../../shard/leader/transactions/pauses.ts";
+import { STUCK_MS } from "../../shard/leader/transactions/shard-transactions.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupScans, OpenedScan, PinRequest } from "./scans.ts";
 import { SnapshotPins } from "./snapshot-pins.ts";
@@ -279,8 +280,11 @@ export class CutParticipant {
   private timesOf(groups: readonly number[]): Promise<(readonly [group: number, now: number])[]> {
     const times = groups.map(async (group) => {
       const machine = this.context.host.replica(group)?.machine;
-      const now = machine instanceof NativeShard ? await snapshotTime(machine) : undefined;
-      if (now === undefined || now instanceof Refusal) throw interrupted();
+      if (!(machine instanceof NativeShard)) throw interrupted();
+      // A new attempt would meet new locks, so this one waits unless a transaction is stuck.
+      const lockWaitMs = STUCK_MS - machine.transactions.statistics.oldestLockMs;
+      const now = await snapshotTime(machine, lockWaitMs);
+      if (now instanceof Refusal) throw interrupted();
       return [group, now] as const;
     });
     return Promise.all(times);

@@ -79,6 +79,7 @@ export interface LockedKeys {
   afterRelease(
     keys: readonly CachedKey[],
     resume: (outcome: "unlocked" | "locked" | "lost") => void,
+    waitMs?: number,
   ): void;
 }
 
@@ -235,9 +236,10 @@ function afterWrites<T>(
   isRelevant: (key: CachedKey) => boolean,
   waits: boolean,
   scan: (now: number) => MaybePromise<T>,
+  lockWaitMs?: number,
 ): MaybePromise<T | Refusal> {
   const { now } = shard;
-  const proceed = () => afterLocks(shard, isRelevant, waits, () => scan(now));
+  const proceed = () => afterLocks(shard, isRelevant, waits, () => scan(now), lockWaitMs);
   const keys = shard.renewals(now).filter(isRelevant);
   if (keys.length === 0) return proceed();
   if (waits) return expiryPending();
@@ -247,11 +249,11 @@ function afterWrites<T>(
 /**
  * The time at which a snapshot judges this shard's TTLs, once no write can bring back a key that has
  * expired by then, and the transactions that hold keys now have finished. Returns a refusal if that
- * takes too long.
+ * takes too long, which for the transactions is `lockWaitMs`.
  */
-export function snapshotTime(shard: ReadShard): MaybePromise<number | Refusal> {
+export function snapshotTime(shard: ReadShard, lockWaitMs: number): MaybePromise<number | Refusal> {
   const settle = (now: number) => shard.scanAt(now, false, (time) => time);
-  return afterWrites<number | Refusal>(shard, () => true, false, settle);
+  return afterWrites<number | Refusal>(shard, () => true, false, settle, lockWaitMs);
 }
 
 /** Adds to an empty page of an index for how long no transaction has moved its terms away. */
@@ -289,11 +291,12 @@ function afterLocks<T>(
   isRelevant: (key: CachedKey) => boolean,
   waits: boolean,
   scan: () => MaybePromise<T>,
+  waitMs?: number,
 ): MaybePromise<T | Refusal> {
   const keys = locks.lockedKeys(isRelevant);
   if (keys.length === 0) return scan();
   if (waits) return keyLocked();
-  const outcome = new Promise((resolve) => locks.afterRelease(keys, resolve));
+  const outcome = new Promise((resolve) => locks.afterRelease(keys, resolve, waitMs));
   return outcome.then<T | Refusal>((it) => (it === "unlocked" ? scan() : keyLocked()));
 }
 

@@ -12,7 +12,8 @@ const READ_WAIT_MS = 100;
 export type WaitOutcome = "unlocked" | "locked" | "lost";
 
 interface WaitingRead {
-  readonly since: number;
+  /** When it goes back to its sender, by `performance.now()`. */
+  readonly until: number;
   /** The number of keys that it still waits for. */
   left: number;
   readonly resume: (outcome: WaitOutcome) => void;
@@ -116,9 +117,13 @@ export class KeyLocks {
     return this.locked.size === 0 ? [] : [...this.locked].filter(isRelevant);
   }
 
-  /** Calls back once each of the locked keys has been released, or when the wait ends otherwise. */
-  afterRelease(keys: readonly CachedKey[], resume: (outcome: WaitOutcome) => void): void {
-    const read = { since: performance.now(), left: keys.length, resume };
+  /**
+   * Calls back once each of the locked keys has been released, or when the wait ends otherwise.
+   * `waitMs` can extend the wait.
+   */
+  afterRelease(keys: readonly CachedKey[], resume: (outcome: WaitOutcome) => void, waitMs = 0) {
+    const until = performance.now() + Math.max(waitMs, READ_WAIT_MS);
+    const read = { until, left: keys.length, resume };
     for (const key of keys) {
       const reads = this.reads.get(key);
       if (reads === undefined) this.reads.set(key, [read]);
@@ -129,7 +134,7 @@ export class KeyLocks {
   /** Ends long waits, so that a reply never takes as long as that of an unresponsive node. */
   expireReads(now: number): void {
     for (const [key, reads] of this.reads) {
-      for (const read of reads) if (now - read.since > READ_WAIT_MS) end(read, "locked");
+      for (const read of reads) if (now > read.until) end(read, "locked");
       const waiting = reads.filter(({ left }) => left > 0);
       this.reads.set(key, waiting);
     }

@@ -56,7 +56,7 @@ const LOCK_WAIT_MS = 1_000;
 /** The wait after which a `reserve` is told that it is still queued. */
 const QUEUED_REPLY_MS = 200;
 /** The age at which an intent or record is stuck: the other shard is probably unavailable. */
-const STUCK_MS = 2_500;
+export const STUCK_MS = 2_500;
 /** The longest that a handoff waits for unfinished transactions, and then for its own entry. */
 const HANDOFF_PAUSE_MS = 2_000;
 /** Bytes of requests in flight, intents and commit records above which a shard takes no more. */
