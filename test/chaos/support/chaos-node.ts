@@ -67,6 +67,8 @@ export class ChaosNode extends ProcessNode {
     });
     void running.ended.then(({ code, signal, errors }) => {
       if (this.running !== running) return;
+      // Signals to its ID would throw, or reach another process.
+      this.pid = undefined;
       const text = errors.slice(-SHOWN_CHARACTERS);
       this.faults.push(`node ${this.index} ended by itself: ${code ?? signal}: ${text}`);
     });
