@@ -1,9 +1,9 @@
 /** The guards against lost marks, whose windows are too short for the simulation to hit. */
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { keyIdentity } from "../../../../ts/base/codec/key.ts";
 import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
-import { CheckWindow } from "../../../../ts/shard/leader/unique/check-window.ts";
+import { CHECK_MS_MAX, CheckWindow } from "../../../../ts/shard/leader/unique/check-window.ts";
 import {
   CheckedBatches,
   type Verdict,
@@ -108,3 +108,26 @@ test("a leader with older definitions than its log holds writes back until it ha
   expect(await checking).toEqual({ type: "void" });
   expect(await ask()).toBe(FINDING.free);
 });
+
+test.each([
+  ["unreachable", 1, "checked"],
+  ["unreachable", 4, "timedOut"],
+  ["contended", 1, "timedOut"],
+] as const)(
+  "a check that finds %s for %i times its limit, while others are decided, ends as %s",
+  async (finding, limits, type) => {
+    vi.useFakeTimers();
+    onTestFinished(() => void vi.useRealTimers());
+    const until = performance.now() + (limits + 0.5) * CHECK_MS_MAX;
+    const { unique } = leaderWith({
+      probe: async () => {
+        unique.window.enter("another");
+        unique.window.leave(true);
+        return [performance.now() < until ? FINDING[finding] : FINDING.free];
+      },
+    });
+    const verdict = check(unique);
+    await vi.runAllTimersAsync();
+    expect(await verdict).toMatchObject({ type });
+  },
+);

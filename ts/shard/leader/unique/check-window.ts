@@ -15,6 +15,7 @@ const CHECKS_MIN = 16;
 export class CheckWindow {
   private readonly countShards: () => number;
   private inFlight = 0;
+  private decidedAt = Number.NEGATIVE_INFINITY;
   /** The sender that was served last is the last entry. */
   private readonly waiting = new Map<unknown, Waiters>();
   /** Runs while checks wait and none is decided. */
@@ -22,6 +23,11 @@ export class CheckWindow {
 
   constructor(countShards: () => number) {
     this.countShards = countShards;
+  }
+
+  /** Whether a check was decided recently, so that the shards are available. */
+  get isMoving(): boolean {
+    return performance.now() - this.decidedAt < CHECK_MS_MAX / 2;
   }
 
   /**
@@ -40,6 +46,7 @@ export class CheckWindow {
   leave(isDecided: boolean): void {
     const { waiting, stall } = this;
     this.inFlight--;
+    if (isDecided) this.decidedAt = performance.now();
     if (waiting.size === 0) return;
     if (isDecided) stall.renew();
     else if (stall.isOver()) this.refuseAll();

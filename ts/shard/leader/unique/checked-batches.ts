@@ -26,6 +26,8 @@ const BULK_CHECK_MS_MAX = 1_000;
  * faster. The channel gives up on an unresponsive node by itself.
  */
 const GAIN_MS = 10;
+/** How often a check gets its time again because shards that failed it have answered other checks. */
+const RENEWALS_MAX = 3;
 /** The gains at which a batch takes no more commands. */
 const BATCH_GAINS_MAX = 256;
 const BACKOFF = new Backoff(2, 200);
@@ -227,42 +229,48 @@ export class CheckedBatches {
     const { epoch } = unique;
     const timeoutMs = window === null ? BULK_CHECK_MS_MAX : CHECK_MS_MAX;
     const deadline = new Deadline(timeoutMs);
+    let renewals = 0;
     for (let retries = 0; epoch === unique.epoch; retries++) {
       const entering = window?.enter(first.first?.sender) ?? true;
       if (entering !== true) {
         if (!(await entering)) return timedOut(gains);
         deadline.skip();
       }
-      const verdict =
-        epoch === unique.epoch ? await this.round(first, gains, losses, timeoutMs) : null;
-      window?.leave(verdict !== null);
+      const outcome =
+        epoch === unique.epoch ? await this.round(first, gains, losses, timeoutMs) : "unanswered";
+      window?.leave(typeof outcome === "object");
       if (epoch !== unique.epoch) break;
-      if (verdict !== null) return verdict;
+      if (typeof outcome === "object") return outcome;
       this.ended(first);
-      if (deadline.isOver()) return timedOut(gains);
+      if (deadline.isOver()) {
+        const isMerelySlow = outcome === "unanswered" && window?.isMoving;
+        if (!isMerelySlow || renewals++ === RENEWALS_MAX) return timedOut(gains);
+        deadline.renew();
+      }
       await pause(BACKOFF.delayMs(retries));
     }
     return { type: "void" };
   }
 
-  /** Marks the gains and probes all shards once. Returns `null` if that decides nothing. */
+  /** Marks the gains and probes all shards once. Returns the verdict, or why there is none. */
   private async round(
     first: CachedKey,
     gains: readonly KeyGain[],
     losses: Losses,
     timeoutMs: number,
-  ): Promise<Verdict | null> {
+  ): Promise<Verdict | "contended" | "unanswered"> {
     const { unique, name } = this.context;
     const own = gains.map(([, gain]) => gain);
     // A late probe of an earlier round must not pass for this round's.
     const writer = `${name}/${++this.writers}`;
     this.marks.set(first, unique.mark(writer, own, losses));
-    if (unique.isBehind) return null;
+    if (unique.isBehind) return "unanswered";
     const waitMs = timeoutMs + GAIN_MS * own.length;
     const findings = await within(unique.probe(writer, own), waitMs, undefined);
-    if (findings === ENDED) return null;
+    if (findings === ENDED) return "unanswered";
     const violations = violationsOf(gains, findings);
-    if (violations === null) return null;
+    if (violations === null)
+      return findings.includes(FINDING.contended) ? "contended" : "unanswered";
     const refusals = refusalsOf(own, (gain, at) =>
       findings[at] === FINDING.taken ? uniqueViolation(gain) : null,
     );
