@@ -4,6 +4,7 @@
  */
 import { isPrimitive } from "./kind.ts";
 import { isBare, symbolProperty } from "./private-state.ts";
+import { READ_ONLY_DATE } from "./read-only-types.ts";
 import { SeenObjects } from "./seen.ts";
 import { detachString } from "./text.ts";
 
@@ -38,8 +39,8 @@ class PlainCopier {
     const prototype: unknown = Object.getPrototypeOf(value);
     if (prototype === Object.prototype) return this.plain(value as Record<string, unknown>, depth);
     if (prototype === Array.prototype && Array.isArray(value)) return this.array(value, depth);
-    const isDate = depth > 0 && prototype === OwnDate.prototype && isBare(value);
-    return isDate ? copyOfDate(value as Date) : undefined;
+    const isDate = prototype === OwnDate.prototype || prototype === READ_ONLY_DATE;
+    return isDate && depth > 0 && isBare(value) ? copyOfDate(value as Date) : undefined;
   }
 
   private plain(value: Record<string, unknown>, depth: number): object | undefined {

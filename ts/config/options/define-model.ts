@@ -1,10 +1,13 @@
 /** Models: modules whose commands change an object in place and return only their result. */
 import { isPromise } from "node:util/types";
 import type { Key } from "../../base/codec/key.ts";
+import { isObject } from "../../base/codec/loan.ts";
+import { refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import { checkArguments, validateInput } from "../../base/validation.ts";
+import { CONTEXT_MEMBERS } from "../../shard/module/command.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
 import type { CommandContext, ValuePerKey } from "../../shard/module/module.ts";
 import {
@@ -213,6 +216,10 @@ function asValueDefinition({ commands, queries, callbacks, settings }: Definitio
   }
   const current = (stored: unknown) =>
     upgrade === undefined ? stored : checkObject("upgrade", upgrade(stored));
+  const toRead = (stored: unknown) => {
+    const value = current(stored);
+    return value === stored ? value : withOwnParts(value as object, stored);
+  };
   // Without the copy, commands would change any default object that is shared between keys.
   const toChange = (stored: unknown, key: unknown) => {
     const value = stored === undefined ? checkObject("initial", initial(key)) : current(stored);
@@ -230,7 +237,7 @@ function asValueDefinition({ commands, queries, callbacks, settings }: Definitio
   const asQuery =
     (run: AnyFunction): AnyFunction =>
     (stored, _size, key, arg, outer) => [
-      run(current(stored), arg, new Context(outer as CommandContext, key, true, false)),
+      run(toRead(stored), arg, new Context(outer as CommandContext, key, true, false)),
       1,
     ];
   return {
@@ -239,11 +246,27 @@ function asValueDefinition({ commands, queries, callbacks, settings }: Definitio
     callbacks: {
       ...(alarm && { alarm: asCommand(alarm) }),
       ...(resolve && {
-        resolveRestoreConflict: (now, saved, key) => resolve(current(now), current(saved), key),
+        resolveRestoreConflict: (now, saved, key) => resolve(toRead(now), toRead(saved), key),
       }),
     },
     settings,
   };
+}
+
+/**
+ * Copies what `upgrade` has added, which may be a default that all keys share. The parts that it
+ * took from the stored value are read-only, and may be large.
+ */
+function withOwnParts(upgraded: object, stored: unknown): object {
+  if (Object.getPrototypeOf(upgraded) !== Object.prototype || !isObject(stored))
+    return copyValue(upgraded);
+  const own: Record<string, unknown> = { ...upgraded };
+  for (const name in own) {
+    const part = own[name];
+    if (!isObject(part) || part === stored || part === Reflect.get(stored, name)) continue;
+    if (!Object.values(stored).includes(part)) own[name] = copyValue(part);
+  }
+  return own;
 }
 
 function checkObject(source: "initial" | "upgrade", value: unknown): object {
@@ -262,6 +285,10 @@ class Context implements ModelContext<unknown> {
   private readonly outer: CommandContext;
   private readonly isCommand: boolean;
 
+  static {
+    refuseNewProperties(Context.prototype, CONTEXT_MEMBERS);
+  }
+
   constructor(outer: CommandContext, key: unknown, exists: boolean, isCommand: boolean) {
     this.outer = outer;
     this.key = key;
@@ -277,6 +304,10 @@ class Context implements ModelContext<unknown> {
       if (!this.isCommand) throw new Error("a query cannot delete its key; use a command");
       this.isDeleted = true;
     };
+  }
+
+  set delete(_) {
+    throw new TypeError("context.delete is a function: call it to delete the key");
   }
 
   get now(): number {

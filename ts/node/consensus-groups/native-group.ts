@@ -4,7 +4,6 @@ import { copyValue, decodeValue, encodeValue, isPrimitive } from "../../base/cod
 import type { ApplicationMachine } from "../../cluster/groups/hooked-machine.ts";
 import { callGroupHook, type GroupEvent } from "../../cluster/groups/lifecycle-hooks.ts";
 import { catchHookRejection } from "../../config/logging/hook-failures.ts";
-import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { initialState, validateOutcome } from "../../replica/machine/data-machine.ts";
 import type { DataHook, DataModule } from "../../replica/machine/data-module.ts";
 import {
@@ -14,7 +13,6 @@ import {
   type StateCopy,
 } from "../../replica/machine/machine.ts";
 import type { EventBytes, SessionId } from "../../replica/machine/native-machine.ts";
-import { runTracked } from "../../shard/cache/failed-queries.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { ShardWrapper } from "../../shard/leader/shard-wrapper.ts";
@@ -45,7 +43,6 @@ export class NativeGroup<State, Arg, Ret, QArg, QRet>
 {
   private readonly name: string;
   readonly shard: NativeShard;
-  private readonly engine: NativeEngine;
   private readonly hookFailed: (error: unknown) => void;
   private module: DataModule<State, Arg, Ret, QArg, QRet>;
   hook: DataHook<State, Arg, Ret, QArg, QRet> | undefined;
@@ -56,7 +53,6 @@ export class NativeGroup<State, Arg, Ret, QArg, QRet>
     super();
     const { name, group, module, hook, place, hookFailed } = options;
     this.name = name;
-    this.engine = place.engine;
     this.module = module;
     this.hook = hook;
     this.hookFailed = hookFailed;
@@ -85,17 +81,21 @@ export class NativeGroup<State, Arg, Ret, QArg, QRet>
   hear(event: GroupEvent, ...node: string[]): void {
     const { hook, hookFailed, shard } = this;
     if (hook === undefined || shard.isClosed) return;
-    callGroupHook(hook, event, () => this.stateOf(shard.findOnlyKey()?.value), node, hookFailed);
+    callGroupHook(
+      hook,
+      event,
+      () => this.stateOf(copyValue(shard.findOnlyValue())),
+      node,
+      hookFailed,
+    );
   }
 
   query(request: Uint8Array): Result {
     const { shard, module, code, name } = this;
-    let found: ReturnType<NativeShard["findOnlyKey"]>;
     let value: unknown;
     let argument: unknown;
     try {
-      found = shard.findOnlyKey();
-      value = found?.value;
+      value = shard.findOnlyValue();
       if (value === undefined && shard.isClosed) throw new Error("the group is being closed");
       value ??= [copyInitialState(module)];
       argument = decodeValue(request);
@@ -103,8 +103,7 @@ export class NativeGroup<State, Arg, Ret, QArg, QRet>
       return new Refusal("QUERY_FAILED", `the query cannot begin: ${describeThrown(thrown)}`);
     }
     const entry = { key: undefined, value, size: 0 };
-    const query = () => runQuery(name, code, shard, entry, argument, shard.observer);
-    const answer = found === undefined ? query() : runTracked(this.engine, found.key, query);
+    const answer = runQuery(name, code, shard, entry, argument, shard.observer);
     if (answer instanceof Refusal || isPrimitive(answer)) return answer as Result;
     return new EncodedResult(encodeValue(answer));
   }

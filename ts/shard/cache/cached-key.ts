@@ -123,6 +123,8 @@ export class CachedKey<Owner extends EntryOwner = Shard> extends KeyWithExtras<O
   extraBytes = 0;
   /** Whether the batch may have changed the value. */
   isChanged = false;
+  /** Whether the previous batch had several commands. */
+  isHot = false;
   state: KeyState = "idle";
   /** If `null`, a rollback returns to the start of the batch. */
   savepoint: Savepoint | null = null;
@@ -429,6 +431,7 @@ export class CachedKey<Owner extends EntryOwner = Shard> extends KeyWithExtras<O
   /** Starts a new batch. */
   begin(): void {
     this.resetBatchExtras(this.first !== null);
+    this.isHot = this.calls.length > 1;
     this.empty();
     this.load = 0;
     this.extraBytes = 0;

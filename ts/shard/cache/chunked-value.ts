@@ -5,12 +5,13 @@ import {
   readEntry,
   readRest,
 } from "../../base/codec/chunked.ts";
+import { isObject } from "../../base/codec/loan.ts";
 import { detachString } from "../../base/codec/text.ts";
 import { decodeValue } from "../../base/codec/value.ts";
 import { hasBytes, Writer } from "../../base/codec/writer.ts";
 import { CHUNKED_MAP_ENTRIES_MIN, WRITER_BYTES_MAX } from "../../base/limits.ts";
 import type { ValueChunk } from "../format/entry.ts";
-import { isObject, type QueryAccess, WatchedMap } from "./watched-map.ts";
+import { WatchedMap } from "./watched-map.ts";
 import { decodedWeight } from "./weight.ts";
 
 /** Chunked Maps per value. A value with more is stored whole. */
@@ -299,7 +300,11 @@ export class ChunkedValue {
 
   /** Turns change tracking on or off around a command. */
   watch(isWatching: boolean): void {
-    for (const map of this.maps) WatchedMap.trackingOf(map).isWatching = isWatching;
+    for (const map of this.maps) {
+      const tracking = WatchedMap.trackingOf(map);
+      tracking.isWatching = isWatching;
+      if (isWatching && tracking.recent.size > 0) tracking.recent.clear();
+    }
   }
 
   /**
@@ -358,7 +363,6 @@ export class ChunkedValue {
 
   /** Restores the value as last captured or loaded. */
   revert(): unknown {
-    this.unmark();
     for (const map of this.maps) WatchedMap.touchUntracked(map);
     const former = this.former(() => true);
     for (const [at, map] of this.maps.entries()) {
@@ -373,45 +377,12 @@ export class ChunkedValue {
         isSorted &&= numbers.get(key) === number;
         WatchedMap.fill(map, number, key, readEntry(former(numberOfEntry(at, number)))[1]);
       }
-      WatchedMap.trackingOf(map).clear();
+      touched.clear();
       if (!isSorted) WatchedMap.sort(map);
       // Undoing a deletion sorts the whole Map, so amortize that cost.
       this.capturesDue = Math.max(this.capturesDue, isSorted ? CAPTURES_AFTER_FAILURE : map.size);
     }
-    this.readRest();
-    return this.root;
-  }
-
-  /** Restores the data around the Maps after a failed query. `false` if an entry may differ. */
-  repair(entries: QueryAccess["entries"]): boolean {
-    try {
-      if (entries === null || !this.areStored(entries)) return false;
-    } catch {
-      // An entry that cannot be encoded must have been modified.
-      return false;
-    }
-    this.unmark();
-    this.readRest();
-    return true;
-  }
-
-  private unmark(): void {
-    for (const [at, map] of this.maps.entries()) this.maps[at] = WatchedMap.unmarked(map);
-  }
-
-  private areStored(entries: readonly [WatchedMap, unknown][]): boolean {
-    const numbers: number[] = [];
-    for (const [map, key] of entries) {
-      const [at, entry] = [this.maps.indexOf(map), WatchedMap.trackingOf(map).numberOf(key)];
-      if (at < 0 || entry === undefined) return false;
-      numbers.push(numberOfEntry(at, entry));
-    }
-    const stored = numbers.length === 0 ? [] : this.stored(numbers);
-    return entries.every(([map, key], at) => {
-      scratch.reset();
-      new ChunkedEncoding().writeEntry(scratch, key, Map.prototype.get.call(map, key), 0);
-      return hasBytes(scratch, stored[at] ?? new Uint8Array(0));
-    });
+    return this.readRest();
   }
 
   /** Marks all changes as committed and applies them to `follower`, a copy of the old value. */
@@ -468,14 +439,14 @@ export class ChunkedValue {
       if (isObject(value)) {
         // Even an equal entry may now contain the application's objects.
         const [, own] = isSame ? readEntry(content) : this.readEntry(place, content);
-        Map.prototype.set.call(map, key, own);
+        WatchedMap.store(map, key, own);
       } else {
         if (typeof value === "string") Map.prototype.set.call(map, key, detachString(value));
         this.weigh(place, content.length);
       }
       if (!isSame) this.change(place, content);
     }
-    WatchedMap.trackingOf(map).clear();
+    WatchedMap.trackingOf(map).touched.clear();
   }
 
   private change(number: number, content: Uint8Array | null): void {
@@ -490,10 +461,12 @@ export class ChunkedValue {
       content === undefined ? this.changed.delete(number) : this.changed.set(number, content);
   }
 
-  private readRest(): void {
+  /** Decodes the data around the Maps again, and returns the new root. */
+  readRest(): unknown {
     const before = decodedWeight();
     this.root = readRest(this.rest, this.places, this.maps);
     this.weigh(numberOfRest(0), this.rest.length, decodedWeight() - before);
+    return this.root;
   }
 
   private readEntry(number: number, content: Uint8Array): ReturnType<typeof readEntry> {

@@ -26,7 +26,12 @@ export interface Committed {
 }
 
 /** A key as queries see it. */
-export type CommittedKey = Pick<ShardEntry, "key" | "value" | "size"> & Pick<Committed, "ends">;
+export interface CommittedKey
+  extends Pick<ShardEntry, "key" | "value" | "size">,
+    Pick<Committed, "ends"> {
+  /** The value was decoded for one query, and is not cached. */
+  readonly isCopy?: true;
+}
 
 /** The committed state of a missing key. */
 export const MISSING: Committed = {

@@ -1,38 +1,29 @@
-/** Restores a cached value that a failed query may have modified. */
+/** Restores a cached value that a failed query may have modified, since it was not frozen. */
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
+import type { ValuePerKey } from "../module/module.ts";
 import type { AnyCachedKey } from "./cached-key.ts";
 import { readCommitted } from "./committed.ts";
-import { QueryAccess } from "./watched-map.ts";
 
-/** Runs a query on a chunked value and tracks the entries that it accesses. */
-export function runTracked(engine: NativeEngine, key: AnyCachedKey, query: () => unknown): unknown {
-  const access = new QueryAccess();
-  return restoreOnFailure(engine, key, access.during(query), access);
-}
-
-/**
- * Passes a query's answer through, restoring the value if the query failed. Queries receive the
- * cached value itself, so a failed one may have mutated it. With access tracking, only the accessed
- * chunks need checking.
- */
+/** Passes a query's answer through. If it has failed with `copies: false`, restores the value. */
 export function restoreOnFailure(
   engine: NativeEngine,
+  module: ValuePerKey,
   key: AnyCachedKey,
   answer: unknown,
-  access?: QueryAccess,
 ): unknown {
-  if (answer instanceof Refusal && answer.code === "QUERY_FAILED")
-    restoreValue(engine, key, access?.entries ?? null);
+  if (answer instanceof Refusal && answer.code === "QUERY_FAILED" && module.copies === false)
+    restoreValue(engine, key);
   return answer;
 }
 
-function restoreValue(engine: NativeEngine, key: AnyCachedKey, lent: QueryAccess["entries"]): void {
+/** Large Maps are read-only to every query, so only the data around them can have changed. */
+function restoreValue(engine: NativeEngine, key: AnyCachedKey): void {
   const { former, chunked } = key;
   if (key.first !== null) {
-    key.former = former?.chunked?.repair(lent) ? { ...former, value: former.chunked.root } : null;
-  } else if (chunked?.repair(lent)) {
-    key.value = chunked.root;
+    key.former = former?.chunked ? { ...former, value: former.chunked.readRest() } : null;
+  } else if (chunked !== null) {
+    key.value = chunked.readRest();
   } else if (key.isIdle) {
     key.unload();
   } else {

@@ -2,7 +2,7 @@
 import type { ValueChunk } from "../format/entry.ts";
 import type { ChunkedValue } from "./chunked-value.ts";
 import { MapHistory } from "./map-history.ts";
-import type { WatchedMap } from "./watched-map.ts";
+import { WatchedMap } from "./watched-map.ts";
 
 /** Up to this many Map entries, a hook's Maps are copied at once. */
 export const HOOK_COPY_ENTRIES_MAX = 4_096;
@@ -23,21 +23,22 @@ export class HookView {
   private readonly histories = new Map<WatchedMap, MapHistory>();
   /** The size of the patches in `histories`. */
   private historyBytes = 0;
-  /** The value that was last handed out, until the next patch. */
-  private latest: unknown;
+  /** The read-only copies that were last handed out, until the next patch. */
+  private readonly copies = new Map<WatchedMap, WatchedMap>();
 
   /** Takes ownership of `value`. */
   constructor(value: ChunkedValue) {
     this.current = value;
   }
 
-  /** The value after the last patch. */
+  /** The value after the last patch. Only its read-only parts are shared between calls. */
   get value(): unknown {
-    const { isCopied } = this;
-    this.latest ??= this.current.withMaps((map) =>
-      isCopied ? copyOf(map) : this.historyOf(map).version(),
+    const { isCopied, copies } = this;
+    return this.current.withMaps((map) =>
+      isCopied
+        ? copies.getOrInsertComputed(map, WatchedMap.readOnlyCopy)
+        : this.historyOf(map).version(),
     );
-    return this.latest;
   }
 
   /** The cost of the next patch's copy, in the unit of a batch's size. */
@@ -51,7 +52,7 @@ export class HookView {
     if (this.historyBytes > this.current.entries * UNDO_BYTES) this.startNewHistories();
     this.current.follow(chunks, (map, number, entry) => this.historyOf(map).follow(number, entry));
     for (const [, content] of chunks) this.historyBytes += UNDO_BYTES + (content?.length ?? 0);
-    this.latest = undefined;
+    this.copies.clear();
     return [before, this.value];
   }
 
@@ -71,11 +72,4 @@ export class HookView {
   private get isCopied(): boolean {
     return this.current.entries <= HOOK_COPY_ENTRIES_MAX;
   }
-}
-
-/** Shares the entries' objects, which no patch modifies. */
-function copyOf(map: WatchedMap): Map<unknown, unknown> {
-  const copy = new Map<unknown, unknown>();
-  Map.prototype.forEach.call(map, (value, key) => copy.set(key, value));
-  return copy;
 }

@@ -1,5 +1,6 @@
 /** Earlier versions of a chunked Map, kept as undo records instead of copies. */
 import { LazyMap, type MapSource } from "../../base/codec/lazy-map.ts";
+import { isObject, Loan } from "../../base/codec/loan.ts";
 import { WatchedMap } from "./watched-map.ts";
 
 /** An entry, with the number that determines its position. */
@@ -68,6 +69,11 @@ class MapVersion implements MapSource {
   }
 
   find(key: unknown): { readonly value: unknown } | undefined {
+    const entry = this.search(key);
+    return entry && { value: lent(entry.value) };
+  }
+
+  private search(key: unknown): { readonly value: unknown } | undefined {
     for (let record: UndoRecord | null = this.first; record !== null; record = record.next) {
       if (record.entries.has(key)) return record.entries.get(key);
       this.recordsSearched++;
@@ -85,8 +91,13 @@ class MapVersion implements MapSource {
     for (const [number, key] of WatchedMap.trackingOf(map).keys)
       if (!undone.has(key)) entries.push({ number, key, value: valueIn(map, key) });
     for (const entry of undone.values()) if (entry !== undefined) entries.push(entry);
-    return entries.sort((a, b) => a.number - b.number).map(({ key, value }) => [key, value]);
+    return entries.sort((a, b) => a.number - b.number).map(({ key, value }) => [key, lent(value)]);
   }
+}
+
+/** Versions share their entries. */
+function lent(value: unknown): unknown {
+  return isObject(value) ? Loan.lend(value) : value;
 }
 
 /** Reads without tracking the access. */

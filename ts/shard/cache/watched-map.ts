@@ -1,37 +1,11 @@
-/** Change tracking for the Maps of a chunked value. */
+/** Change tracking and write protection for the Maps of a chunked value. */
+import { freeze, GUARDS_ITSELF, isObject, Loan, thawed } from "../../base/codec/loan.ts";
 import { ignorePrivateFields } from "../../base/codec/private-state.ts";
+import { refuseChange, refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { detachString } from "../../base/codec/text.ts";
 
-/** A query that accesses more entries than this counts as accessing all. */
-const ACCESSED_MAX = 16;
-
-/** The tracker of the running query. */
-let access: QueryAccess | null = null;
-
-/** Tracks the Map entries that a query accesses. */
-export class QueryAccess {
-  /** The accessed entries with object values, or `null` if any entry may have changed. */
-  entries: [map: WatchedMap, key: unknown][] | null = [];
-
-  /** Runs a query with tracking. */
-  during<T>(query: () => T): T {
-    const outer = access;
-    access = this;
-    try {
-      return query();
-    } finally {
-      access = outer;
-    }
-  }
-
-  add(map: WatchedMap, key: unknown): void {
-    if (this.entries !== null && this.entries.push([map, key]) > ACCESSED_MAX) this.addAll();
-  }
-
-  addAll(): void {
-    this.entries = null;
-  }
-}
+/** Captured because `super` is slow here; see `refuseNewProperties`. */
+const BUILT_IN: Map<unknown, unknown> = Map.prototype;
 
 /** The tracking state of one Map. */
 export class MapTracking {
@@ -39,10 +13,14 @@ export class MapTracking {
   readonly numbers = new Map<unknown, number>();
   /** The entries that may have changed, with their previous numbers. */
   readonly touched = new Map<unknown, number | undefined>();
-  /** Whether all object values are marked as touched, so that iteration needs no tracking. */
-  isWalked = false;
-  /** Whether a command is running. Queries are tracked by `QueryAccess` instead. */
+  /** The keys whose values the latest command has received or set. */
+  readonly recent = new Set<unknown>();
+  /** Whether a command is running. At any other time, the Map is read-only. */
   isWatching = false;
+  /** Whether the entries are frozen, because the Map has been read outside a command. */
+  isFrozen = false;
+  /** Whether any of them cannot be frozen, so that readers need a copy. */
+  needsCopies = false;
   /** Whether any value may be an object. */
   hasObjects = false;
   /** Whether any key is an object, whose encoding would not identify its entry. */
@@ -60,45 +38,60 @@ export class MapTracking {
     return this.byNumbers;
   }
 
-  /** An entry's number, from whichever index is in use. */
-  numberOf(key: unknown): number | undefined {
-    if (this.byNumbers === null) return this.numbers.get(key);
-    for (const [number, each] of this.byNumbers) if (each === key) return number;
-    return undefined;
-  }
-
-  /** Records that application code received an entry's value. */
-  accessed(key: unknown, value: unknown): void {
-    if (isObject(value) && this.isWatching) this.touch(key);
-  }
-
-  /** Records that it received all values. */
-  accessedAll(entries: Iterable<[unknown, unknown]>): void {
-    for (const [key, value] of entries) this.accessed(key, value);
-    this.isWalked = this.isWatching;
-  }
-
-  /** Resets the touched set. */
-  clear(): void {
-    this.touched.clear();
-    this.isWalked = false;
-  }
-
   touch(key: unknown): void {
-    access?.addAll();
     if (!this.touched.has(key)) this.touched.set(key, this.numbers.get(key));
   }
 }
 
 /**
  * A Map that records the entries a command may have changed: those it set or deleted, and those
- * whose object value it read. To the application it is an ordinary Map.
+ * whose object value it read. To a command it is an ordinary Map.
+ *
+ * It outlives the call, so to all other code it is read-only, with frozen entries. That includes a
+ * refused command that continues after an `await`. A command gets a copy of a frozen entry.
  */
 export class WatchedMap extends Map<unknown, unknown> {
-  #notes = new MapTracking();
+  readonly #notes = new MapTracking();
 
   static {
+    const { prototype } = WatchedMap;
     ignorePrivateFields(WatchedMap);
+    // This includes `constructor`, so that it appears as a plain Map to inspection and comparison.
+    for (const name of Reflect.ownKeys(BUILT_IN)) {
+      if (name !== "constructor" && Object.hasOwn(prototype, name)) continue;
+      const member = Object.getOwnPropertyDescriptor(BUILT_IN, name) as PropertyDescriptor;
+      Object.defineProperty(prototype, name, member);
+    }
+    Object.defineProperty(prototype, GUARDS_ITSELF, { value: true });
+    refuseNewProperties(prototype, "a Map stores only its entries. Use its method set");
+  }
+
+  constructor() {
+    super();
+    Object.freeze(this);
+  }
+
+  /** A read-only Map with the current entries, whose objects it shares. */
+  static readOnlyCopy(map: WatchedMap): WatchedMap {
+    map.#freeze();
+    const copy = new WatchedMap();
+    BUILT_IN.forEach.call(map, (value, key) => BUILT_IN.set.call(copy, key, value));
+    const { hasObjects, isFrozen, needsCopies } = map.#notes;
+    Object.assign(copy.#notes, { hasObjects, isFrozen, needsCopies });
+    return copy;
+  }
+
+  /** Sets an entry to a decoded value, without tracking. */
+  static store(map: WatchedMap, key: unknown, value: unknown): void {
+    const notes = map.#notes;
+    map.#note(key, value);
+    if (notes.isFrozen && isObject(value) && !freeze(value)) notes.needsCopies = true;
+    BUILT_IN.set.call(map, key, value);
+  }
+
+  /** A cheaper test than `instanceof`. */
+  static is(object: object): object is WatchedMap {
+    return #notes in object;
   }
 
   /** A Map's tracking state. */
@@ -111,8 +104,7 @@ export class WatchedMap extends Map<unknown, unknown> {
     const notes = map.#notes;
     notes.numbers.set(key, number);
     notes.next = Math.max(notes.next, number + 1);
-    map.#note(key, value);
-    Map.prototype.set.call(map, key, value);
+    WatchedMap.store(map, key, value);
   }
 
   /** Applies an entry from a patch. `null` deletes it. */
@@ -120,11 +112,11 @@ export class WatchedMap extends Map<unknown, unknown> {
     const notes = map.#notes;
     const { keys } = notes;
     if (entry !== null) {
-      Map.prototype.set.call(map, ...entry);
+      WatchedMap.store(map, ...entry);
       keys.set(number, entry[0]);
       notes.next = Math.max(notes.next, number + 1);
     } else if (keys.has(number)) {
-      Map.prototype.delete.call(map, keys.get(number));
+      BUILT_IN.delete.call(map, keys.get(number));
       keys.delete(number);
     }
   }
@@ -146,43 +138,30 @@ export class WatchedMap extends Map<unknown, unknown> {
     }
   }
 
-  /** Undoes untracked changes to the Map object itself, returning a new Map if necessary. */
-  static unmarked(map: WatchedMap): WatchedMap {
-    const isOpen = Object.isExtensible(map) && Reflect.setPrototypeOf(map, WatchedMap.prototype);
-    if (isOpen && Reflect.ownKeys(map).every((name) => Reflect.deleteProperty(map, name)))
-      return map;
-    const other = new WatchedMap();
-    other.#notes = map.#notes;
-    for (const [key, value] of Map.prototype.entries.call(map))
-      Map.prototype.set.call(other, key, value);
-    return other;
-  }
-
   /** Puts the entries in the order of their numbers. */
   static sort(map: WatchedMap): void {
     const { numbers } = map.#notes;
     const number = ([key]: [unknown, unknown]) => numbers.get(key) as number;
-    const entries = [...(Map.prototype.entries.call(map) as Iterable<[unknown, unknown]>)];
+    const entries = [...BUILT_IN.entries.call(map)];
     entries.sort((a, b) => number(a) - number(b));
-    Map.prototype.clear.call(map);
-    for (const [key, value] of entries) Map.prototype.set.call(map, key, value);
+    BUILT_IN.clear.call(map);
+    for (const [key, value] of entries) BUILT_IN.set.call(map, key, value);
   }
 
   override get(key: unknown): unknown {
-    const value = super.get(key);
-    this.#notes.accessed(key, value);
-    if (isObject(value)) access?.add(this, key);
-    return value;
+    return this.#handOut(key, BUILT_IN.get.call(this, key));
   }
 
   override set(given: unknown, value: unknown): this {
-    const notes = this.#notes;
+    const notes = this.#notesForChange("set");
     const isNew = !this.has(given);
     const key = isNew ? detachString(given) : given;
     notes.touch(key);
+    if (isObject(value)) notes.recent.add(key);
     if (isNew) notes.numbers.set(key, notes.next++);
     this.#note(key, value);
-    return super.set(key, value);
+    BUILT_IN.set.call(this, key, value);
+    return this;
   }
 
   /** The built-in method would bypass `get` and `set`. */
@@ -197,45 +176,87 @@ export class WatchedMap extends Map<unknown, unknown> {
   }
 
   override delete(key: unknown): boolean {
+    const notes = this.#notesForChange("delete");
     if (!this.has(key)) return false;
-    this.#notes.touch(key);
-    this.#notes.numbers.delete(key);
-    return super.delete(key);
+    notes.touch(key);
+    notes.numbers.delete(key);
+    return BUILT_IN.delete.call(this, key);
   }
 
   override clear(): void {
-    for (const key of this.keys()) this.#notes.touch(key);
-    this.#notes.numbers.clear();
-    super.clear();
+    const notes = this.#notesForChange("clear");
+    for (const key of this.keys()) notes.touch(key);
+    notes.numbers.clear();
+    BUILT_IN.clear.call(this);
   }
 
   override forEach(
     callback: (value: unknown, key: unknown, map: Map<unknown, unknown>) => void,
     self?: unknown,
   ): void {
-    if (this.#beginWalk()) this.#notes.accessedAll(super.entries());
-    super.forEach(callback, self);
+    for (const [key, value] of this.entries()) callback.call(self, value, key, this);
   }
 
   override entries(): MapIterator<[unknown, unknown]> {
-    if (!this.#beginWalk()) return super.entries();
-    return walk(this, (entry) => entry);
+    return this.#isOpen() ? BUILT_IN.entries.call(this) : this.#walk((key, value) => [key, value]);
   }
 
   override values(): MapIterator<unknown> {
-    if (!this.#beginWalk()) return super.values();
-    return walk(this, (entry) => entry[1]);
+    return this.#isOpen() ? BUILT_IN.values.call(this) : this.#walk((_key, value) => value);
   }
 
   override [Symbol.iterator](): MapIterator<[unknown, unknown]> {
     return this.entries();
   }
 
-  /** Starts an iteration. Returns whether it must track each entry. */
-  #beginWalk(): boolean {
-    access?.addAll();
-    const { isWatching, hasObjects, isWalked } = this.#notes;
-    return isWatching && hasObjects && !isWalked;
+  /** An entry's value as application code may have it. */
+  #handOut(key: unknown, value: unknown): unknown {
+    if (!isObject(value)) return value;
+    const notes = this.#notes;
+    if (!notes.isWatching) {
+      this.#freeze();
+      return Loan.lend(value);
+    }
+    notes.touch(key);
+    notes.recent.add(key);
+    const own = thawed(value);
+    if (own !== value) BUILT_IN.set.call(this, key, own);
+    return own;
+  }
+
+  /** Whether an iteration may hand out the values as they are. */
+  #isOpen(): boolean {
+    const notes = this.#notes;
+    if (!notes.hasObjects) return true;
+    if (notes.isWatching) return false;
+    this.#freeze();
+    return !notes.needsCopies && !Loan.copiesAll;
+  }
+
+  /** Not a generator, which the first `break` would close. */
+  #walk<Item>(itemOf: (key: unknown, value: unknown) => Item): MapIterator<Item> {
+    const entries = BUILT_IN.entries.call(this);
+    const next = (): IteratorResult<Item> => {
+      const step = entries.next();
+      if (step.done) return step;
+      const [key, value] = step.value;
+      return { value: itemOf(key, this.#handOut(key, value)), done: false };
+    };
+    return Object.create(MAP_ITERATOR, { next: { value: next } });
+  }
+
+  #freeze(): void {
+    const notes = this.#notes;
+    if (notes.isFrozen) return;
+    notes.isFrozen = true;
+    if (!notes.hasObjects) return;
+    BUILT_IN.forEach.call(this, (value) => {
+      if (isObject(value) && !freeze(value)) notes.needsCopies = true;
+    });
+  }
+
+  #notesForChange(method: string): MapTracking {
+    return this.#notes.isWatching ? this.#notes : refuseChange(method);
   }
 
   #note(key: unknown, value: unknown): void {
@@ -245,31 +266,4 @@ export class WatchedMap extends Map<unknown, unknown> {
   }
 }
 
-// Appear as a plain Map to inspection and to `constructor` checks.
-Object.defineProperty(WatchedMap.prototype, "constructor", { value: Map, writable: true });
-
 const MAP_ITERATOR: object = Object.getPrototypeOf(new Map().entries());
-
-/** An iterator that tracks entries. A generator would be closed by the first `break`. */
-function walk<Item>(
-  map: WatchedMap,
-  itemOf: (entry: [unknown, unknown]) => Item,
-): MapIterator<Item> {
-  const [entries, notes] = [Map.prototype.entries.call(map), WatchedMap.trackingOf(map)];
-  const next = (): IteratorResult<Item> => {
-    const step = entries.next();
-    if (step.done) {
-      // The application may have kept the iterator from an earlier command.
-      notes.accessedAll(Map.prototype.entries.call(map));
-      return step;
-    }
-    notes.accessed(step.value[0], step.value[1]);
-    return { value: itemOf(step.value), done: false };
-  };
-  return Object.create(MAP_ITERATOR, { next: { value: next } });
-}
-
-/** Whether a value can be mutated without going through its Map. */
-export function isObject(value: unknown): value is object {
-  return typeof value === "object" && value !== null;
-}

@@ -30,12 +30,13 @@ import {
 } from "../../replica/machine/native-machine.ts";
 import { CachedKey } from "../cache/cached-key.ts";
 import { type CommittedKey, readCommitted } from "../cache/committed.ts";
-import { restoreOnFailure, runTracked } from "../cache/failed-queries.ts";
+import { restoreOnFailure } from "../cache/failed-queries.ts";
 import { type CacheEvictor, KeyCache } from "../cache/key-cache.ts";
 import type { Call, Callers } from "../commands/calls.ts";
 import { noLeader, type StepCommand } from "../format/entry.ts";
 import { alarmModule, CommandRunner } from "../module/command.ts";
 import type { Expiry } from "../module/expiry.ts";
+import { isIsolated } from "../module/isolation.ts";
 import type { ValuePerKey } from "../module/module.ts";
 import type { ShardObserver } from "../module/observer.ts";
 import { isInExpiringQuery, queryContext, runQuery, runQueryWithExpiry } from "../module/query.ts";
@@ -325,6 +326,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.runner.module = module;
     this.alarmRunner.module = alarmModule(module);
     this.runner.copies = module.copies !== false;
+    this.runner.isIsolated = this.alarmRunner.isIsolated = isIsolated(module);
     this.sharedArguments = this.runner.copies ? null : new SharedArguments();
   }
 
@@ -552,17 +554,6 @@ export class NativeShard extends NativeMachine implements HostedShard {
     if (!key.isFresh && key.state === "locked") return keyLocked();
     const found = this.committed(key);
     if (found.value === undefined) return this.answerMissing();
-    if (typeof found.value !== "object") return this.answerFrom(key, found, argument);
-    if ((key.former ?? key).chunked !== null) return this.answerTracked(key, found, argument);
-    return restoreOnFailure(this.engine, key, this.answerFrom(key, found, argument));
-  }
-
-  /** Kept separate so that other queries do not allocate its closure context. */
-  private answerTracked(key: CachedKey, found: CommittedKey, argument: unknown): unknown {
-    return runTracked(this.engine, key, () => this.answerFrom(key, found, argument));
-  }
-
-  private answerFrom(key: CachedKey, found: CommittedKey, argument: unknown): unknown {
     const { keyspace, module, observer, context, expiry } = this;
     const startedAt = this.meter.begin();
     const answer =
@@ -570,7 +561,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
         ? this.answerWithTtl(key, argument)
         : runQuery(keyspace, module, this, found, argument, observer, context);
     this.meter.end(startedAt, key.hash);
-    return answer;
+    return restoreOnFailure(this.engine, module, key, answer);
   }
 
   /** Answers a query with TTL handling, which most keyspaces need not pay for. */
@@ -603,7 +594,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     if (found instanceof Refusal) return found;
     if (isSelected?.(found.value) === false) return ABSENT;
     if (argument === undefined) return undefined;
-    return runTracked(this.engine, key, () => this.answerListed(found, argument));
+    return restoreOnFailure(this.engine, this.module, key, this.answerListed(found, argument));
   }
 
   /** The shard's monotonic time, as known locally. */
@@ -679,10 +670,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
   }
 
   /** A consensus group's key and committed value. */
-  findOnlyKey(): { readonly key: CachedKey; readonly value: unknown } | undefined {
+  findOnlyValue(): unknown {
     const sought = this.onlyKey as CachedKey;
     const key = this.leaderInfo ? this.keys.known(sought) : this.lookup.asFollower(sought, true);
-    return key ? { key, value: this.committed(key).value } : undefined;
+    return key ? this.committed(key).value : undefined;
   }
 
   answerMissing(): undefined {

@@ -30,7 +30,7 @@ export interface Alarm {
 export type Alarms = readonly [Alarm, ...Alarm[]];
 
 /** Alarms in the form of `context.alarms`. */
-export type AlarmTimes = Readonly<Record<string, number>>;
+export type AlarmTimes = Record<string, number>;
 
 /** A decoded value and the metadata stored with it. */
 export interface StoredValue {
@@ -59,10 +59,10 @@ export function nextDueTime(ends: number, alarms: Alarms | null): number {
 /** Converts alarms to the form of `context.alarms`. */
 export function alarmTimes(alarms: Alarms | null): AlarmTimes | undefined {
   if (alarms === null) return undefined;
-  return Object.freeze(Object.fromEntries(alarms.map(({ name, at }) => [name, at])));
+  return Object.fromEntries(alarms.map(({ name, at }) => [name, at]));
 }
 
-/** Parses a value assigned to `context.alarms`. A string result is a validation error. */
+/** Parses `context.alarms`. Returns `before` if nothing has changed, or a validation error. */
 export function parseAlarms(given: unknown, before: Alarms | null): Alarms | null | string {
   if (given === undefined || given === null) return null;
   const isPlain = Object.prototype.toString.call(given) === "[object Object]";
@@ -84,7 +84,8 @@ export function parseAlarms(given: unknown, before: Alarms | null): Alarms | nul
   if (alarms.length > ALARMS_PER_KEY_MAX) {
     return `a key has ${ALARMS_PER_KEY_MAX} alarms at most, and not ${alarms.length}`;
   }
-  return sortAlarms(alarms);
+  const isSame = alarms.length === before?.length && alarms.every((it) => before.includes(it));
+  return isSame ? before : sortAlarms(alarms);
 }
 
 const ALLOWED =

@@ -7,6 +7,7 @@ import {
   HAS_METHODS,
   isPrimitive,
 } from "../../base/codec/index.ts";
+import { refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { MalformedOutcome } from "../../replica/machine/data-machine.ts";
 import type { EntryContext, Result } from "../../replica/machine/machine.ts";
 import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
@@ -19,6 +20,9 @@ import { WorkMeter } from "./work-meter.ts";
 
 /** The time and random source of a command. */
 export type CommandTime = Pick<EntryContext, "now" | "random">;
+
+/** The remedy for an assignment to another property of a context. */
+export const CONTEXT_MEMBERS = "a command can set only endsAt, alarms and unchanged on its context";
 
 /** The context passed to commands. One instance is reused, so callbacks must not retain it. */
 class ReusedContext implements CommandContext {
@@ -40,6 +44,10 @@ class ReusedContext implements CommandContext {
     return this.entry.random();
   };
 
+  static {
+    refuseNewProperties(ReusedContext.prototype, CONTEXT_MEMBERS);
+  }
+
   get endsAt(): number | undefined {
     if (this.isExpiryAssigned) return this.assignedExpiry as number | undefined;
     return this.ends === 0 ? undefined : this.ends;
@@ -50,10 +58,10 @@ class ReusedContext implements CommandContext {
     this.isExpiryAssigned = true;
   }
 
+  /** Reading counts as an assignment, so that a change in place takes effect. */
   get alarms(): AlarmTimes | undefined {
-    return this.areAlarmsAssigned
-      ? (this.assignedAlarms as AlarmTimes)
-      : alarmTimes(this.currentAlarms);
+    if (!this.areAlarmsAssigned) this.alarms = alarmTimes(this.currentAlarms);
+    return this.assignedAlarms as AlarmTimes | undefined;
   }
 
   set alarms(alarms: AlarmTimes | undefined) {
@@ -88,6 +96,8 @@ export class CommandRunner {
   checksWhole = true;
   /** If `false`, a new value is neither copied nor validated until it is encoded. */
   copies = true;
+  /** See `isIsolated`. */
+  isIsolated = false;
   /** Set if the keyspace has declared indexes. */
   termChecks: TermChecks | null = null;
   module: ValuePerKey;
@@ -131,8 +141,8 @@ export class CommandRunner {
       isCalling = false;
       problem = this.acceptOutcome(outcome, previous) ?? this.acceptExpiry();
       if (problem === null && context.areAlarmsAssigned) problem = this.acceptAlarms();
-      if (problem === null && this.termChecks !== null && !this.isMarkedUnchanged)
-        refusal = this.termChecks.check(key, this.next);
+      const isKept = this.isMarkedUnchanged && this.next === previous && !this.isIsolated;
+      if (problem === null && !isKept) refusal = this.termChecks?.check(key, this.next) ?? null;
     } catch (thrown) {
       ignoreRejection(thrown);
       problem = describeThrown(thrown);
@@ -165,6 +175,7 @@ export class CommandRunner {
   private acceptAlarms(): string | null {
     const alarms = parseAlarms(this.context.assignedAlarms, this.alarms);
     if (typeof alarms === "string") return alarms;
+    if (alarms === this.alarms) return null;
     this.alarms = alarms;
     if (alarms === null) return null;
     if (typeof this.module.alarm === "function") return this.isNative ? null : NO_ALARMS;

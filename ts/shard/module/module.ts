@@ -24,18 +24,19 @@ export interface CommandContext {
   endsAt?: number | undefined;
   /**
    * The key's alarms: for each name, the time in Unix milliseconds at which the module's `alarm`
-   * callback runs. Assigning an object replaces all alarms; otherwise they are preserved. Deleting
-   * the key deletes its alarms. Not available in queries.
+   * callback runs. Change the object in place, or assign one to replace all alarms. It is
+   * `undefined` if there are none. Deleting the key deletes its alarms. Not available in queries.
    *
    * @example
    * ```ts
    * context.alarms = { ...context.alarms, reminder: context.now + 60_000 };
    * ```
    */
-  alarms?: Readonly<Record<string, number>> | undefined;
+  alarms?: Record<string, number> | undefined;
   /**
-   * Set this to `true` if the command returns the object it received, unmodified. This skips change
-   * detection, which is costly for large values. Not available in queries.
+   * Set this to `true` if the command returns the object it received, unmodified, so that it is not
+   * written again. Only a module with `copies: false` is trusted; otherwise a value that did change
+   * is still stored. Not available in queries.
    */
   unchanged?: boolean | undefined;
 }
@@ -165,7 +166,7 @@ export interface ValuePerKey<
    * Reads a key's value. It is not called for a missing key. If the callback throws, the call fails
    * with `QUERY_FAILED`.
    *
-   * @param value The current value, which must not be modified.
+   * @param value The current value, which is read-only.
    * @param size The value's size.
    * @param key The key to read.
    * @param arg The caller's argument.
@@ -201,7 +202,7 @@ export interface ValuePerKey<
   /**
    * Chooses between a key's current value and a different one in a backup, during a restore
    * without `overwrite`. Use it for keys that the application creates on startup. It may be
-   * called several times for one key, and must not modify its arguments.
+   * called several times for one key.
    *
    * @param current The value in the cluster.
    * @param saved The value in the backup.
@@ -258,8 +259,8 @@ export interface LeaderHook<
   /**
    * Called after a command commits.
    *
-   * @param before The previous value, if any. Do not modify it or `after`. Without `untilDone`, a
-   *   value with more than 4,096 `Map` entries is lent only until the hook returns or awaits.
+   * @param before The previous value, if any. It and `after` are copies, whose large Maps are
+   *   read-only.
    * @param sizeBefore The previous size.
    * @param key The command's key.
    * @param arg The command's argument.
@@ -305,7 +306,7 @@ export interface LeaderHook<
   /**
    * Called after a query on an existing key.
    *
-   * @param value The value that was read.
+   * @param value The value that was read, which is read-only.
    * @param size The value's size.
    * @param key The query's key.
    * @param arg The query's argument.

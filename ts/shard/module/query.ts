@@ -1,28 +1,47 @@
 /** Calls a module's `query` callback and validates its return value. */
 import { copyValue, isPrimitive } from "../../base/codec/index.ts";
+import { copyLent, isObject, Loan } from "../../base/codec/loan.ts";
+import { refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeInvalidAmount, isAmount } from "./command.ts";
 import { describeOwner, describeThrown, describeValue, ignoreRejection } from "./describe.ts";
+import { isIsolated } from "./isolation.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import type { ShardObserver } from "./observer.ts";
+import { TRIAL_BYTES, trialOf } from "./query-trials.ts";
 
 /** The expiry time of the value that is being queried. */
 let ends: number | undefined;
 
-/** Creates a query context. Queries are not replicated, so they use local time and randomness. */
+/** Queries are not replicated, so they use local time and randomness. */
+class QueryContext implements CommandContext {
+  readonly random = (): number => Math.random();
+  readonly #time: () => number;
+
+  static {
+    refuseNewProperties(QueryContext.prototype, "a query's context is read-only. Use a command");
+  }
+
+  constructor(time: () => number) {
+    this.#time = time;
+  }
+
+  get now(): number {
+    return this.#time();
+  }
+
+  get endsAt(): number | undefined {
+    return ends;
+  }
+
+  set endsAt(_) {
+    throw new Error("context.endsAt is read-only in a query; use a command to change it");
+  }
+}
+
+/** Creates a query context with the given clock. */
 export function queryContext(time: () => number): CommandContext {
-  return {
-    get now(): number {
-      return time();
-    },
-    random: () => Math.random(),
-    get endsAt(): number | undefined {
-      return ends;
-    },
-    set endsAt(_) {
-      throw new Error("context.endsAt is read-only in a query; use a command to change it");
-    },
-  };
+  return new QueryContext(time);
 }
 
 /** The query context for a node that uses the system clock. */
@@ -32,6 +51,8 @@ interface QueriedEntry {
   readonly key: unknown;
   readonly value: unknown;
   readonly size: number;
+  /** The value was decoded for this query alone, so it needs no protection. */
+  readonly isCopy?: true;
 }
 
 /** Accumulates the load that queries report. */
@@ -40,10 +61,15 @@ export interface LoadCounter {
 }
 
 /** Only called for objects: the promise check costs as much as the rest of a query. */
-function copyResult(ret: unknown): unknown {
+function copyResult(ret: unknown, value: unknown): unknown {
+  if (ret === value) return copyLent(ret as object);
   ignoreRejection(ret);
   return copyValue(ret);
 }
+
+const REMEDY = "Only a command can change it: use toSorted() or the like, or change a copy";
+/** V8's messages for a write to a frozen object, and that of `refuseChange`. */
+const WRITE_ERROR = /read.only|not extensible|Cannot (?:delete|redefine) property|only a getter/;
 
 /** Runs a query. Returns a copy of its result, or a `Refusal`. */
 export function runQuery(
@@ -55,18 +81,27 @@ export function runQuery(
   observer: ShardObserver | null,
   context = QUERY_CONTEXT,
 ): unknown {
+  let { value } = entry;
   let fault: string;
   let cause: unknown;
   let isCalling = true;
+  let loan: Loan | null = null;
   try {
-    const { value, size, key } = entry;
+    if (isObject(value) && entry.isCopy !== true && isIsolated(module)) {
+      loan = Loan.begin(trialOf(module, argument));
+      value = Loan.lend(value);
+    }
+    const { size, key } = entry;
     const outcome: unknown = module.query(value, size, key, argument, context);
     isCalling = false;
     if (Array.isArray(outcome) && outcome.length === 2) {
       const ret: unknown = outcome[0];
       const load: unknown = outcome[1];
       if (isAmount(load)) {
-        const copy = isPrimitive(ret) ? ret : copyResult(ret);
+        const copy = isPrimitive(ret) ? ret : copyResult(ret, value);
+        const isIntact = loan?.end() ?? true;
+        loan = null;
+        if (!isIntact) return changedValue(keyspace, module, entry, argument);
         counter.load += load;
         observer?.answered?.(value, size, entry.key, argument, ret);
         return copy;
@@ -80,7 +115,30 @@ export function runQuery(
     ignoreRejection(thrown);
     fault = describeThrown(thrown);
     if (isCalling) cause = thrown;
+    if (loan !== null && fault.includes("TypeError") && WRITE_ERROR.test(fault))
+      fault += `. A query's value is read-only. ${REMEDY}`;
   }
+  loan?.end();
+  return queryFailed(keyspace, entry, fault, cause);
+}
+
+/** Restarts the query's trial, so that it fails every time. */
+function changedValue(
+  keyspace: string,
+  module: ValuePerKey,
+  entry: QueriedEntry,
+  argument: unknown,
+): Refusal {
+  trialOf(module, argument).bytesLeft = TRIAL_BYTES;
+  return queryFailed(keyspace, entry, `it changed its value, which is read-only. ${REMEDY}`);
+}
+
+function queryFailed(
+  keyspace: string,
+  entry: QueriedEntry,
+  fault: string,
+  cause?: unknown,
+): Refusal {
   const name = describeOwner(keyspace, entry.key);
   return new Refusal("QUERY_FAILED", `query of ${name}: ${fault}`, undefined, cause);
 }

@@ -5,7 +5,7 @@
  * current owners. The command is atomic and idempotent: identical keys are skipped.
  */
 
-import { Reader, Writer, writeComparableValue } from "../../base/codec/index.ts";
+import { copyValue, Reader, Writer, writeComparableValue } from "../../base/codec/index.ts";
 import { alarmTimes } from "../module/alarms.ts";
 import { isAmount } from "../module/command.ts";
 import type { ValuePerKey } from "../module/module.ts";
@@ -101,7 +101,11 @@ function resolveConflict(
   image: EntryImage,
 ): "current" | "saved" | undefined {
   try {
-    return module?.resolveRestoreConflict?.(present.value, image.value, image.key);
+    return module?.resolveRestoreConflict?.(
+      copyValue(present.value),
+      copyValue(image.value),
+      image.key,
+    );
   } catch {
     // The conflict stands, and is reported with its key.
     return undefined;

@@ -4,7 +4,7 @@ import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { LEASE_TICK_MS } from "../../replica/addon/frames.ts";
 import type { ReadLease } from "../../replica/addon/read-lease.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import { restoreOnFailure, runTracked } from "../cache/failed-queries.ts";
+import { restoreOnFailure } from "../cache/failed-queries.ts";
 import { nextDueTime } from "../module/alarms.ts";
 import type { Expiry } from "../module/expiry.ts";
 import type { ValuePerKey } from "../module/module.ts";
@@ -127,8 +127,7 @@ export abstract class LeasedReads implements LeaseHolder {
     const canBeDue = key.ends !== 0 || key.alarms !== null;
     if (canBeDue && this.isDueBy(key, (this.lease as ReadLease).horizon)) return IS_DUE;
     const { clockReads } = this;
-    const answer =
-      typeof key.value === "object" ? this.runOnObject(key, argument) : this.run(key, argument);
+    const answer = restoreOnFailure(this.engine, this.code.module, key, this.run(key, argument));
     return this.clockReads === clockReads ? answer : NEEDS_CLOCK;
   }
 
@@ -137,17 +136,6 @@ export abstract class LeasedReads implements LeaseHolder {
     if (nextDueTime(ends, alarms) <= horizon) return true;
     const { expiry } = this.code;
     return expiry?.since === "use" && ends !== 0 && horizon + expiry.after > ends;
-  }
-
-  /** A query that fails may have modified the cached object. */
-  private runOnObject(key: FollowerKey, argument: unknown): unknown {
-    if (key.chunked !== null) return this.runOnChunks(key, argument);
-    return restoreOnFailure(this.engine, key, this.run(key, argument));
-  }
-
-  /** Kept separate so that other queries do not allocate its closure context. */
-  private runOnChunks(key: FollowerKey, argument: unknown): unknown {
-    return runTracked(this.engine, key, () => this.run(key, argument));
   }
 
   private run(key: FollowerKey, argument: unknown): unknown {

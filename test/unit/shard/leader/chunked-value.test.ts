@@ -185,6 +185,7 @@ test("adding and deleting an entry removes no other entry from a patched copy", 
   const store = new Store(new Map<unknown, number>(board().scores).set(undefined, 1));
   const [chunked, follower] = [store.read(), store.read()];
   const scores = chunked.root as Map<unknown, number>;
+  chunked.watch(true);
   chunked.capture(scores.set("guest", 0), 1);
   scores.delete("guest");
   chunked.capture(scores, 1);

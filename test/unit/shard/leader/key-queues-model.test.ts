@@ -130,6 +130,11 @@ const FAILS_BEHIND_SPOILED = [
   [callOf("set")],
   [callOf("remove", "spoilField"), callOf("gone", "fail")],
 ];
+/** Two entries of a large Map are one object, also after a command that uses neither. */
+const SHARES_IN_BATCH = [
+  [callOf("set")],
+  ["note", "share", "note", "change", "change"].map((name) => callOf(name)),
+];
 /** The last command converts the value to unchunked form, then fails. */
 const SPOILS_WITH_ALARM = [
   [callOf("set")],
@@ -206,6 +211,6 @@ it.each([
   });
   await fc.assert(property, {
     numRuns: 80,
-    examples: [[FAILS_BEHIND_SPOILED], [SPOILS_WITH_ALARM]],
+    examples: [[FAILS_BEHIND_SPOILED], [SPOILS_WITH_ALARM], [SHARES_IN_BATCH]],
   });
 });

@@ -206,11 +206,11 @@ const MARKS: Record<string, (map: Map<number, number>) => unknown> = {
 };
 
 it.each(Object.entries(MARKS))(
-  "a change to the Map object itself is undone if the call throws: %s",
+  "a call that throws leaves no change on the Map object itself: %s",
   async (_name, mark) => {
     const { kv } = await openNode();
     const look = (map: Map<number, number>) =>
-      [Reflect.ownKeys(map).length, Object.isExtensible(map), map.size, map.get(0)] as const;
+      [Reflect.ownKeys(map).length, map.has(1), map.size, map.get(0)] as const;
     const fail = (map: Map<number, number>) => {
       mark(map);
       throw new Error("on purpose");
@@ -306,6 +306,7 @@ function followedMap() {
   );
   const load = () => new ChunkedValue(chunksOf(model)!, 1, () => []);
   const [leader, view] = [load(), new HookView(load())];
+  leader.watch(true);
   const change = (edit: (map: Numbers) => void) => {
     edit(model);
     edit(leader.root as Numbers);

@@ -31,9 +31,10 @@ function notes(hurry: (context: CommandContext) => void) {
 async function outcomes(hurry: (context: CommandContext) => void): Promise<string[]> {
   const { kv } = await openNode();
   const keyspace = await kv.openKeyspace("notes", notes(hurry), null, { maxShards: 1 });
-  await keyspace.command("a", "look");
-  const steps: Step[] = ["hurry", "look", "fail", "look"];
-  return Promise.all(steps.map((step) => keyspace.command("a", step).catch(({ code }) => code)));
+  // A batch's first command gets a savepoint, and so never runs again.
+  const steps: Step[] = ["look", "hurry", "look", "fail", "look"];
+  const calls = steps.map((step) => keyspace.command("a", step).catch(({ code }) => code));
+  return (await Promise.all(calls)).slice(1);
 }
 
 it("an expiry that falls due during re-execution precedes the remaining commands", async () => {
@@ -107,7 +108,8 @@ it("a reported failure is based on the value from the final re-execution", async
   };
   const keyspace = await kv.openKeyspace("draws", draws, null, { maxShards: 1 });
   await keyspace.command(0, "draw");
-  const [lot, failure] = await Promise.all([
+  const [, lot, failure] = await Promise.all([
+    keyspace.command(0, "draw"),
     keyspace.command(0, "draw"),
     keyspace.command(0, "fail").catch(({ message }) => message),
   ]);

@@ -1,5 +1,5 @@
 /** Captures before and after images of commands, and passes them to the leader hook on commit. */
-import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
+import { copyValue, decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
 import { EncodedResult } from "../../../replica/machine/machine.ts";
 import type { CachedKey, Savepoint } from "../../cache/cached-key.ts";
 import type { HookView } from "../../cache/hook-view.ts";
@@ -85,7 +85,7 @@ export function notifyCommand(
 export function notifyExpiry(observer: ShardObserver | null, key: CachedKey): void {
   if (observer?.effect !== undefined) return;
   try {
-    observer?.expired?.(key.value, key.size, key.key);
+    observer?.expired?.(copyValue(key.value), key.size, key.key);
   } catch (thrown) {
     observer?.hookFailed(thrown);
   }

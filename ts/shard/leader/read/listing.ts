@@ -6,6 +6,7 @@ import {
   Reader,
   readKey,
 } from "../../../base/codec/index.ts";
+import { captureValue, copyCaptured } from "../../../base/codec/value.ts";
 import type { IndexSet } from "../../../base/indexes/definition.ts";
 import { InvalidTerm, TermReader } from "../../../base/indexes/terms.ts";
 import {
@@ -192,10 +193,12 @@ function replyOf(
   const { end, resume, found: keys } = decodePage(page);
   const entries: ListedEntry[] = [];
   const { now } = shard;
+  // A query may change its argument, so each key gets a copy.
+  const query = captureValue(read.query, Number.POSITIVE_INFINITY);
   let bytes = 0;
   for (const found of keys) {
     const { key, ordered, encoded } = found;
-    const answer = answerOf(shard, engine, found, read, now);
+    const answer = answerOf(shard, engine, found, copyCaptured(query), read.index, now);
     if (answer === ABSENT) continue;
     if (answer instanceof Refusal && answer.code !== "QUERY_FAILED") return answer;
     const isPlain = answer instanceof Refusal || isPrimitive(answer);
@@ -221,7 +224,8 @@ function answerOf(
   shard: ListedShard,
   engine: Engine,
   found: FoundKey,
-  { query, index }: ListRead,
+  query: unknown,
+  index: ListRead["index"],
   now: number,
 ): unknown {
   const { key, record } = found;
@@ -235,7 +239,7 @@ function answerOf(
     return shard.answerListedFromCache(sought, query, (it) => hasTerms(shard, index, found, it));
   }
   const { value, size, ends } = committedOf(engine, shard.group, found, record);
-  return shard.answerListed({ key, value, size, ends }, query);
+  return shard.answerListed({ key, value, size, ends, isCopy: true }, query);
 }
 
 /** A cached value may be of another moment than the page, and then belong elsewhere in the index. */

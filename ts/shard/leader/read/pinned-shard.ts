@@ -139,7 +139,7 @@ export class PinnedShard implements ListedShard {
     argument: unknown,
   ): unknown {
     const { value, size, ends } = committedOf(this.scans, this.group, sought, record);
-    return this.answerListed({ key: sought.key, value, size, ends }, argument);
+    return this.answerListed({ key: sought.key, value, size, ends, isCopy: true }, argument);
   }
 }
 

@@ -286,7 +286,7 @@ export class Evaluator {
     const [isCommand, argument, isRestore] = operation;
     if (isRestore) return key.restore(argument);
     if (!isCommand) return this.query(key, argument);
-    return this.idRefusal(key, argument) ?? key.command(argument, given);
+    return this.idRefusal(key, argument) ?? key.command(argument, given, this.reload);
   }
 
   /** A known id passes, so that a repeated transaction is recognized while the budget is full. */
@@ -298,8 +298,10 @@ export class Evaluator {
   }
 
   private rollBack(key: StagedKey, savepoint: Savepoint): void {
-    key.rollBack(savepoint, () => this.context.queues.values.refresh(key.cached));
+    key.rollBack(savepoint, this.reload);
   }
+
+  private readonly reload = (key: CachedKey): CachedKey => this.context.queues.values.refresh(key);
 
   /** Not in a dry run, because a renewal changes the version that its draft relies on. */
   private renewTtl({ cached, changes }: StagedKey): void {
@@ -319,8 +321,8 @@ export class Evaluator {
     const observer = key.isWrite ? null : shard.observer;
     const { module } = runner;
     const result = runQueryWithExpiry(keyspace, module, shard, key, argument, observer, context);
-    // The query may have modified the cached object.
-    if (result instanceof Refusal) key.cached.invalidate();
+    // Such a module's query may have modified the cached object.
+    if (result instanceof Refusal && module.copies === false) key.cached.invalidate();
     const isObject = typeof result === "object" && result !== null && !(result instanceof Refusal);
     return isObject ? new EncodedResult(encodeValue(result)) : (result as Result);
   }

@@ -1,4 +1,5 @@
 /** Runs a transaction's operations on one key without changing its committed state. */
+import { hasSameContent, isObject, thawed } from "../../../base/codec/loan.ts";
 import { Reader } from "../../../base/codec/reader.ts";
 import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
 import { CHUNKED_VALUE_BYTES_MIN } from "../../../base/limits.ts";
@@ -71,6 +72,9 @@ export interface Savepoint {
   readonly chunked: ChunkedValue | null;
   readonly terms: readonly UniqueTerm[] | undefined;
 }
+
+/** Loads a key's committed value into the cache. */
+type Reload = (key: CachedKey) => CachedKey;
 
 /** Approximate log bytes of a mutation besides its key and content. */
 const STEP_OVERHEAD_BYTES = 32;
@@ -178,10 +182,11 @@ export class StagedKey {
   }
 
   /** Runs a command. After a refusal, the staged key must be rolled back or discarded. */
-  command(encodedArgument: Uint8Array, environment: CommandEnvironment): Result {
+  command(encodedArgument: Uint8Array, environment: CommandEnvironment, reload: Reload): Result {
     const { runner, time, expiry, isObserved, isFinal } = environment;
     const argument = decodeValue(encodedArgument);
     this.takeValue(isFinal);
+    this.value = thawed(this.value);
     const { value, chunked } = this;
     runner.alarms = this.alarms;
     runner.ends = expiryAfterCommand(expiry, value !== undefined, this.ends, time.now);
@@ -196,7 +201,9 @@ export class StagedKey {
     if (refusal !== null) return refusal;
     this.load += runner.load;
     try {
-      const [change, content] = this.advance(next, runner);
+      const isHinted = runner.isMarkedUnchanged && chunked === null && next === value;
+      const isUnchanged = isHinted && (!runner.isIsolated || this.isIntact(reload));
+      const [change, content] = this.advance(next, runner, isUnchanged);
       this.stageTerms(next);
       const event = isObserved ? ([encodedArgument, encodeResult(result)] as const) : null;
       this.add([change, content, this.size, encodeExpiryField(this.ends, this.alarms), event]);
@@ -213,12 +220,7 @@ export class StagedKey {
     this.chunked = this.encoded = null;
     // No value equals this one, so the entry is always written.
     this.value = undefined;
-    const [change, content] = this.advance(value, {
-      nextSize: size,
-      ends,
-      alarms,
-      isMarkedUnchanged: false,
-    });
+    const [change, content] = this.advance(value, { nextSize: size, ends, alarms }, false);
     this.stageTerms(value);
     this.add([change, content, size, encodeExpiryField(ends, alarms), null]);
   }
@@ -237,7 +239,7 @@ export class StagedKey {
   }
 
   /** Undoes all operations since a savepoint, including what a failed one did to the value. */
-  rollBack(savepoint: Savepoint, reload: () => CachedKey): void {
+  rollBack(savepoint: Savepoint, reload: Reload): void {
     const { steps, stepCount, load, size, ends, chunked } = savepoint;
     [this.load, this.size, this.ends] = [load, size, ends];
     if (this.terms !== null) this.terms.staged = savepoint.terms ?? [];
@@ -248,7 +250,7 @@ export class StagedKey {
       // A value with alarms is never chunked.
       [this.value, this.chunked, this.alarms] = [chunked.rollBack(), chunked, null];
     } else if (!this.readLastChange()) {
-      const committed = reload();
+      const committed = reload(this.cached);
       this.value = committed.value;
       this.alarms = committed.alarms;
       this.chunked = committed.chunked;
@@ -315,18 +317,30 @@ export class StagedKey {
     this.chunked = null;
   }
 
+  /** Like `Executor.isIntact`. */
+  private isIntact(reload: Reload): boolean {
+    const { value } = this;
+    if (!isObject(value)) return true;
+    if (this.changes > 0) return false;
+    const committed = reload(this.cached).value;
+    if (!isObject(committed) || !hasSameContent(committed, value)) return false;
+    this.value = committed;
+    this.isShared = true;
+    return true;
+  }
+
   /** Adopts a command's outcome and returns its change. Throws if the value cannot be stored. */
   private advance(
     next: unknown,
-    runner: Pick<CommandRunner, "nextSize" | "ends" | "alarms" | "isMarkedUnchanged">,
+    runner: Pick<CommandRunner, "nextSize" | "ends" | "alarms">,
+    isUnchanged: boolean,
   ): [Change, Content] {
     const { value, chunked } = this;
     const exists = next !== undefined;
     const [size, ends, alarms] = exists
       ? [runner.nextSize, runner.ends, runner.alarms]
       : [0, 0, null];
-    const isKnown = isPrimitive(next) || (runner.isMarkedUnchanged && chunked === null);
-    const isSame = isKnown && Object.is(next, value) && size === this.size;
+    const isSame = (isPrimitive(next) ? Object.is(next, value) : isUnchanged) && size === this.size;
     if (isSame && ends === this.ends && alarms === this.alarms) return ["keep", null];
     [this.size, this.ends, this.alarms] = [size, ends, alarms];
     this.isShared = false;

@@ -1,5 +1,6 @@
 /** Executes a key's commands and turns the resulting batch into a mutation. */
 import { largeMapsEncoded } from "../../../base/codec/encoder.ts";
+import { hasSameContent, isObject, thawed } from "../../../base/codec/loan.ts";
 import { detachString } from "../../../base/codec/text.ts";
 import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
 import { CHUNKED_VALUE_BYTES_MIN, LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
@@ -9,6 +10,7 @@ import type { CachedKey, Savepoint } from "../../cache/cached-key.ts";
 import { chunksOf } from "../../cache/chunked-value.ts";
 import type { Committed } from "../../cache/committed.ts";
 import { HookView } from "../../cache/hook-view.ts";
+import { copyInserted, markOwn } from "../../cache/own-value.ts";
 import { encodedWeight } from "../../cache/weight.ts";
 import { type Call, lentArgument, readArgument } from "../../commands/calls.ts";
 import type { IdempotencyKey } from "../../commands/idempotency.ts";
@@ -82,6 +84,7 @@ export class Executor {
   run(key: CachedKey, call: Call): void {
     const { runner } = this;
     const { time, checks } = this.context;
+    key.value = thawed(key.value);
     const { value, size, chunked, endsAfter: endsBefore, alarmsAfter: alarmsBefore } = key;
     const observer = this.context.observer();
     const hasHookEvents = observes(observer, key);
@@ -94,6 +97,9 @@ export class Executor {
     }
     const terms = checks.termsOf(value);
     chunked?.watch(true);
+    // A command that is likely to be alone has its value encoded at once, as its batch would.
+    const isMarked = runner.isIsolated && (key.isHot || key.first !== null) && !hasHookEvents;
+    if (isMarked && isObject(value)) markOwn(value);
     // A refused alarm would count as failed, and commands would overtake it.
     const mayBeRefused = observer?.effect !== undefined && key.firedAlarm === null;
     let refusal = (mayBeRefused ? this.context.backlogRefusal() : null) ?? this.invoke(key, call);
@@ -114,8 +120,7 @@ export class Executor {
     // Hook images and chunks are derived from the value, so they ignore an "unchanged" hint.
     const isKnown =
       isPrimitive(next) || (runner.isMarkedUnchanged && chunked === null && !hasHookEvents);
-    const isSame = isKnown && Object.is(next, value) && nextSize === size;
-    const isCaptured = !isPrimitive(next) && !this.canStayUncopied(key, next);
+    const isSame = isKnown && Object.is(next, value) && nextSize === size && this.isIntact(key);
     call.result = result;
     key.extraBytes += estimateResultBytes(result) + (runner.copies ? 0 : call.bytes);
     key.load += runner.load;
@@ -132,6 +137,10 @@ export class Executor {
       key.chunked = null;
       key.savepoint = null;
     }
+    const isCaptured =
+      !isSame &&
+      isObject(next) &&
+      (rollbackState !== null || !this.canStayUncopied(key, next, isMarked));
     if (!isSame) key.set(next, nextSize);
     if (!hasHookEvents && !isCaptured) return;
     try {
@@ -150,8 +159,26 @@ export class Executor {
     }
   }
 
+  /**
+   * Whether a value that its command returned as unchanged really is. An isolated module's hint is
+   * checked against the committed value, which then replaces the object that the command had.
+   */
+  private isIntact(key: CachedKey): boolean {
+    const { value, savepoint } = key;
+    if (!this.runner.isIsolated || !isObject(value)) return true;
+    // The batch writes the value anyway, or will compare it with the savepoint.
+    if (key.isChanged || savepoint?.isCommitted) return false;
+    const committed = this.context.committed(key).value;
+    if (!isObject(committed) || !hasSameContent(committed, value)) return false;
+    key.value = committed;
+    return true;
+  }
+
   /** Whether an object may stay uncopied until the flush. Many large new ones would not fit. */
-  private canStayUncopied({ value, bytes, chunked }: CachedKey, next: unknown): boolean {
+  private canStayUncopied(key: CachedKey, next: object, isMarked: boolean): boolean {
+    const { value, bytes, chunked } = key;
+    if (this.runner.isIsolated)
+      return isMarked && next === value && !chunked?.isCapturedAtOnce && copyInserted(next);
     if (chunked !== null)
       return !chunked.isCapturedAtOnce && (next === value || !this.runner.copies);
     if (next === value) return true;

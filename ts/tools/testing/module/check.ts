@@ -293,7 +293,8 @@ class ModuleCheck {
       KEYSPACE,
       this.module,
       counter,
-      entry,
+      // Unprotected, so that the report can say what the query has changed.
+      { ...entry, isCopy: true },
       argument,
       observer,
       QUERY_CONTEXT,
