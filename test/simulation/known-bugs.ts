@@ -243,7 +243,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     name: "the retry results of a range are not handed off",
     inject: () => forgeCertificates({ results: NONE }),
     violation: /took effect 2 times/,
-    seed: 1,
+    seed: 12,
   },
   {
     name: "a range is opened without its certificate and its keys",
@@ -282,7 +282,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     inject: () => patch(Replica.prototype, "expose", () => () => undefined),
     violation: /missed .*, which was acknowledged/,
     tasks: ["listings"],
-    seed: 3,
+    seed: 28,
   },
   {
     name: "a leader's lease is always valid",
@@ -357,7 +357,7 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
     name: "a shared attempt ignores what its transactions have read",
     inject: () => patch(PlannedKey.prototype, "canFollow", () => () => true),
     violation: /missed t\d+|holds half of|in place of t\d+|wrongly reported/,
-    seed: 1,
+    seed: 11,
   },
   {
     name: "a commit record is forgotten before all participants acknowledge",
@@ -369,7 +369,7 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
     name: "a backup does not pause transactions",
     inject: () => patch(ShardTransactions.prototype, "pause", () => () => NO_PAUSE),
     violation: /a backup (holds half of|missed) t\d+/,
-    seed: 17,
+    seed: 1,
   },
 ];
 
@@ -418,7 +418,7 @@ const TASK_BUGS: readonly KnownBug[] = [
     inject: () => patch(Replica.prototype, "expose", () => () => undefined),
     violation: /a query of key-\d+ missed/,
     tasks: ["listings"],
-    seed: 6,
+    seed: 39,
   },
   {
     name: "a backup omits the keys of a range",
