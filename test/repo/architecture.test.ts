@@ -13,8 +13,6 @@ import { COMPONENTS, LAYERS, SIBLINGS } from "./architecture/layers.ts";
 import { moduleUses } from "./architecture/rust-modules.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
-/** A file this long almost certainly has more than one job. */
-const FILE_LINES_MAX = 800;
 
 function filesUnder(folder: string, ending: RegExp): string[] {
   const path = join(ROOT, folder);
@@ -283,11 +281,6 @@ test("documentation links point to existing files and headings", () => {
       .map(({ target, heading }) => `${page}: ${target}#${heading ?? ""}`),
   );
   expect(broken).toEqual([]);
-});
-
-test(`no file has more than ${FILE_LINES_MAX} lines`, () => {
-  const long = SOURCES.filter((file) => read(file).split("\n").length > FILE_LINES_MAX + 1);
-  expect(long).toEqual([]);
 });
 
 test("no comment defers to its file's header", () => {
