@@ -33,12 +33,15 @@ const ORDER = {
 
 type Order = typeof ORDER & { turn: number };
 
-const changing: ValuePerKey<Order, string, number, boolean, null, null> = {
+const changing: ValuePerKey<Order, string, number, boolean, "field" | "scan", number> = {
   command(order = { ...structuredClone(ORDER), turn: 0 }, _size, _key, turn) {
     order.turn = turn;
     return [true, 1, order, 1];
   },
-  query: () => [null, 1],
+  query: ({ turn, items }, _size, _key, what) => [
+    what === "field" ? turn : items.filter(({ pieces }) => pieces > 4).length,
+    1,
+  ],
 };
 
 /** Keys like IPv6 network prefixes: their low 64 bits are all equal. */
@@ -74,11 +77,17 @@ export const documents: Workload = {
         "marked as unchanged": (turn) => keyspace.command(orderOf(turn), UNCHANGED),
         "a small change": (turn) => copied.command(orderOf(turn), turn),
         "the same without copies": (turn) => uncopied.command(orderOf(turn), turn),
+        "a small change on a hot key": (turn) => copied.command(orderOf(0), turn),
+        "a hot key without copies": (turn) => uncopied.command(orderOf(0), turn),
       } satisfies Record<string, Operation>;
       const queries = {
         "a number": (turn) => keyspace.query(keyOf(turn), null),
         "with a large bigint key": (turn) => keyspace.query(networkOf(turn), null),
         "a document": (turn) => keyspace.query(orderOf(turn), null),
+        "one field": (turn) => copied.query(orderOf(turn), "field"),
+        "one field without copies": (turn) => uncopied.query(orderOf(turn), "field"),
+        "a scan of its items": (turn) => copied.query(orderOf(turn), "scan"),
+        "a scan without copies": (turn) => uncopied.query(orderOf(turn), "scan"),
       } satisfies Record<string, Operation>;
       const filled = [
         "a number",
