@@ -153,6 +153,13 @@ const DAMAGES: Record<string, Damage[]> = {
   "every letter has its order": [
     (books) => books.letters.set("letter", { order: "unknown", isSent: true }),
   ],
+  "keys share no object": [
+    (books, journal) =>
+      Object.assign(firstDeposit(books, journal).account, { address: { street: "other street" } }),
+  ],
+  "an open-ended range leaves out null": [
+    (_, journal) => journal.record("paidSince", { counted: 3, scanned: 2 }),
+  ],
   "functions see only the current shape": [
     (books, journal) => Object.assign(firstDeposit(books, journal).account, { balance: "1" }),
   ],

@@ -11,6 +11,7 @@ import { jobs } from "./jobs.ts";
 import { localReads } from "./local-reads.ts";
 import { payments } from "./payments.ts";
 import { puts } from "./puts.ts";
+import { slips } from "./slips.ts";
 import { snapshots } from "./snapshots.ts";
 import { upgrade } from "./upgrade.ts";
 import { watches } from "./watches.ts";
@@ -27,6 +28,7 @@ export const FEATURES: readonly Feature[] = [
   localReads,
   payments,
   puts,
+  slips,
   snapshots,
   upgrade,
   watches,
