@@ -119,6 +119,13 @@ export class NativeShard extends NativeMachine implements HostedShard {
   loadPerQueryToMissingKey = 0;
   readonly meter: WorkMeter;
   private readonly context = queryContext(() => this.now);
+  /** A query on a value with a TTL sees the time at which the value was found unexpired. */
+  private readonly ttlContext = queryContext(() => this.unexpiredAt);
+  private unexpiredAt = 0;
+  /** A listed value was unexpired when its page was read, which may be a while ago. */
+  private readonly listedContext = queryContext((): number =>
+    Math.min(this.now, (this.listedContext.endsAt ?? Infinity) - 1),
+  );
   expiry: Expiry | null = null;
   private currentObserver: ShardObserver | null = null;
   /** When the restore that holds the keyspace began, or `null`. */
@@ -566,10 +573,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
 
   /** Answers a query with TTL handling, which most keyspaces need not pay for. */
   private answerWithTtl(key: CachedKey, argument: unknown): unknown {
-    const found = this.unexpired(key);
+    this.unexpiredAt = this.now;
+    const found = this.unexpired(key, this.unexpiredAt);
     if (found === undefined) return this.answerMissing();
     if (found instanceof Refusal) return found;
-    const { keyspace, module, observer, context, expiry } = this;
+    const { keyspace, module, observer, ttlContext: context, expiry } = this;
     const answer = runQueryWithExpiry(keyspace, module, this, found, argument, observer, context);
     if (expiry?.since === "use" && this.leaderInfo !== null) {
       if (this.leadership.queryExpiry.extendTtl(key, expiry, this.now)) this.watchTurn();
@@ -578,7 +586,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   }
 
   answerListed(found: CommittedKey, argument: unknown): unknown {
-    const { keyspace, module, context } = this;
+    const { keyspace, module, listedContext: context } = this;
     return runQueryWithExpiry(keyspace, module, this, found, argument, null, context);
   }
 
@@ -603,12 +611,12 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return Math.max(this.engine.timeOfDay(), this.reach.time);
   }
 
-  unexpired(entry: ShardEntry): CommittedKey | Refusal | undefined {
+  unexpired(entry: ShardEntry, now?: number): CommittedKey | Refusal | undefined {
     const key = entry as CachedKey;
     if (key.state === "locked") return keyLocked();
     const found = this.committed(key);
     if (found.value === undefined) return undefined;
-    if (found.ends === 0 || found.ends > this.now) return found;
+    if (found.ends === 0 || found.ends > (now ?? this.now)) return found;
     // Only the log's time binds the leader, where a due alarm fires first and may extend the TTL.
     if (this.leaderInfo === null)
       return found.ends > this.reach.time || key.dueAlarm(this.now) ? expiryPending() : undefined;
