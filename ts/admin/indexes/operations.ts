@@ -1,6 +1,6 @@
 /** The index operations of the CLI and the HTTP API. */
 import { RaftKVError } from "../../base/errors.ts";
-import { checkIndex } from "../../base/indexes/definition.ts";
+import { checkIndex, checkNoBrackets } from "../../base/indexes/definition.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { invalidInput, requireString } from "../input.ts";
@@ -59,6 +59,7 @@ export async function countEntries(ports: AdminPorts, args: Arguments): Promise<
 /** Adds an index unless the keyspace has it, and waits for its build. @throws `INDEX_CONFLICT` */
 export async function addIndex(ports: AdminPorts, args: Arguments): Promise<IndexDetails> {
   const index = checkIndex(args.index, { fields: args.fields, unique: args.unique });
+  checkNoBrackets(index);
   const { name, settings } = await keyspaceOf(ports, args);
   const kind = settings.builtIn?.kind ?? settings.holds;
   // A part's values are its own business, and an index could refuse its writes.

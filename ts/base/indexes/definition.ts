@@ -109,6 +109,18 @@ export function checkIndexName(name: unknown): asserts name is string {
   throw invalidOption("The name of an index", name, allowed);
 }
 
+/**
+ * Refuses array syntax in a field, which would match no value. Not part of `checkIndex`, because a
+ * backup of 0.5.0 can have such an index. @throws `INVALID_OPTION`
+ */
+export function checkNoBrackets({ name, fields }: IndexDefinition): void {
+  const field = fields.find((it) => /\[[\d*]*\]/.test(it));
+  if (field === undefined) return;
+  const allowed =
+    "a path without brackets, because it cannot enter an array. Give each item a key of its own";
+  throw invalidOption(`A field of the index ${name}`, field, allowed);
+}
+
 function checkField(index: string, field: unknown): string {
   const isName = (part: string) => part !== "" && part === part.trim();
   const isPath = typeof field === "string" && field.split(".").every(isName);

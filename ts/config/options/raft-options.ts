@@ -10,6 +10,7 @@ import {
 } from "../../base/group-overrides.ts";
 import {
   checkIndexes,
+  checkNoBrackets,
   type IndexDeclarations,
   type IndexDefinition,
 } from "../../base/indexes/definition.ts";
@@ -134,6 +135,7 @@ export function checkRaftOptions(options: unknown): void {
 export function declaredIndexes(module: unknown, options?: RaftOptions): IndexDefinition[] {
   const own = validateInput("INVALID_MODULE", "The module", () => Object(module).indexes);
   const [ofModule, ofOptions] = [checkIndexes(own), checkIndexes(options?.indexes)];
+  for (const index of [...ofModule, ...ofOptions]) checkNoBrackets(index);
   const repeated = ofOptions.find(({ name }) => ofModule.some((it) => it.name === name));
   if (repeated === undefined) return [...ofModule, ...ofOptions];
   throw optionError(

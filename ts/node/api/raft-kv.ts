@@ -10,6 +10,7 @@ import { scheduler } from "../../base/flow/scheduler.ts";
 import {
   checkIndex,
   checkIndexName,
+  checkNoBrackets,
   type IndexDeclaration,
   type IndexDeclarations,
 } from "../../base/indexes/definition.ts";
@@ -390,6 +391,7 @@ export class RaftKVFunctions {
    */
   async createIndex(keyspace: string, name: string, declaration: IndexDeclaration): Promise<void> {
     const index = validateInput("INVALID_OPTION", "The index", () => checkIndex(name, declaration));
+    checkNoBrackets(index);
     const service = await this.currentAccess();
     checkKeyspaceName(keyspace);
     await this.afterLookup(keyspace, () => service.indexes.declare(keyspace, [index]));

@@ -88,6 +88,8 @@ it("names the mistake in a declaration or a selector", async () => {
     [{ owner: "owner" }, /an array of 1 to 8/],
     [{ "by owner": ["owner"] }, /name of an index/],
     [{ other: ["a..b"] }, /a property name or a path/],
+    [{ other: ["logins[0].email"] }, /without brackets/],
+    [{ other: { fields: ["tags[]"], unique: true } }, /without brackets/],
     [{ other: ["a", "a"] }, /twice/],
     [{ other: { fields: ["a"], uniqe: true } }, /Did you mean "unique"/],
   ] as const)
