@@ -54,7 +54,8 @@ class Walk {
     if (stamp === this.number) return this.again(given);
     if (stamp === 0 && WatchedMap.is(given)) return this.visitRecent(given, depth) ? given : null;
     const object = stamp === this.own ? given : this.copyOf(given);
-    if (object === null || depth === DEPTH_MAX) return null;
+    // Libraries such as Immer freeze what they are given, and the next command could not change it.
+    if (object === null || depth === DEPTH_MAX || !Object.isExtensible(object)) return null;
     if (object !== given && Stamp.of(object) === this.number) return this.again(object);
     Stamp.set(object, this.number);
     return this.visitParts(object, depth + 1) ? object : null;
@@ -153,7 +154,7 @@ export function copyInserted(value: object): boolean {
     // A large Map has no stamp, and then nothing counts as its own.
     return new Walk(Stamp.of(value) || -1).run(value);
   } catch {
-    // The command has frozen a part, or inserted a getter that throws.
+    // The command has inserted a getter that throws.
     return false;
   }
 }

@@ -7,7 +7,7 @@ import type { CopyBudget } from "../../base/codec/loan.ts";
 import type { ValuePerKey } from "./module.ts";
 
 /** The copies that a query must leave unchanged: about a thousand small values, or one large one. */
-export const TRIAL_BYTES: number = 256 * 1024;
+const TRIAL_BYTES = 256 * 1024;
 /** The queries of a module that are told apart. A plain module's argument can be any string. */
 const TRIALS_MAX = 64;
 
@@ -28,6 +28,11 @@ export function trialOf(module: ValuePerKey, argument: unknown): CopyBudget {
     trials.getOrInsert(trials.size < TRIALS_MAX ? name : OTHERS, { bytesLeft: TRIAL_BYTES });
   last = { module, name, trial };
   return trial;
+}
+
+/** Gives a query copies again, because it has written to its value. */
+export function restartTrial(module: ValuePerKey, argument: unknown): void {
+  trialOf(module, argument).bytesLeft = TRIAL_BYTES;
 }
 
 /** Names a query that is written as `"name"`, `{ name: argument }` or `{ type: "name" }`. */

@@ -8,7 +8,7 @@ import { describeOwner, describeThrown, describeValue, ignoreRejection } from ".
 import { isIsolated } from "./isolation.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import type { ShardObserver } from "./observer.ts";
-import { TRIAL_BYTES, trialOf } from "./query-trials.ts";
+import { restartTrial, trialOf } from "./query-trials.ts";
 
 /** The expiry time of the value that is being queried. */
 let ends: number | undefined;
@@ -51,7 +51,7 @@ interface QueriedEntry {
   readonly key: unknown;
   readonly value: unknown;
   readonly size: number;
-  /** The value was decoded for this query alone, so it needs no protection. */
+  /** The value was decoded for this query alone, so it need not be frozen. */
   readonly isCopy?: true;
 }
 
@@ -69,7 +69,8 @@ function copyResult(ret: unknown, value: unknown): unknown {
 
 const REMEDY = "Only a command can change it: use toSorted() or the like, or change a copy";
 /** V8's messages for a write to a frozen object, and that of `refuseChange`. */
-const WRITE_ERROR = /read.only|not extensible|Cannot (?:delete|redefine) property|only a getter/;
+const WRITE_ERROR =
+  /read only (?:property|value)|not extensible|Cannot (?:delete|redefine) property|only a getter/;
 
 /** Runs a query. Returns a copy of its result, or a `Refusal`. */
 export function runQuery(
@@ -80,16 +81,18 @@ export function runQuery(
   argument: unknown,
   observer: ShardObserver | null,
   context = QUERY_CONTEXT,
+  isRepeat = false,
 ): unknown {
   let { value } = entry;
   let fault: string;
   let cause: unknown;
   let isCalling = true;
   let loan: Loan | null = null;
+  let isWriteError = false;
   try {
-    if (isObject(value) && entry.isCopy !== true && isIsolated(module)) {
+    if (isObject(value) && isIsolated(module)) {
       loan = Loan.begin(trialOf(module, argument));
-      value = Loan.lend(value);
+      if (entry.isCopy !== true || Loan.copiesAll) value = Loan.lend(value);
     }
     const { size, key } = entry;
     const outcome: unknown = module.query(value, size, key, argument, context);
@@ -115,10 +118,16 @@ export function runQuery(
     ignoreRejection(thrown);
     fault = describeThrown(thrown);
     if (isCalling) cause = thrown;
-    if (loan !== null && fault.includes("TypeError") && WRITE_ERROR.test(fault))
-      fault += `. A query's value is read-only. ${REMEDY}`;
+    isWriteError = loan !== null && Error.isError(thrown) && WRITE_ERROR.test(fault);
   }
+  const wasFrozen = !Loan.copiesAll;
   loan?.end();
+  if (isWriteError && wasFrozen && !isRepeat) {
+    // A write that changes nothing, such as sorting a sorted array, must not start to fail later.
+    restartTrial(module, argument);
+    return runQuery(keyspace, module, counter, entry, argument, observer, context, true);
+  }
+  if (isWriteError) fault += `. A query's value is read-only. ${REMEDY}`;
   return queryFailed(keyspace, entry, fault, cause);
 }
 
@@ -129,7 +138,7 @@ function changedValue(
   entry: QueriedEntry,
   argument: unknown,
 ): Refusal {
-  trialOf(module, argument).bytesLeft = TRIAL_BYTES;
+  restartTrial(module, argument);
   return queryFailed(keyspace, entry, `it changed its value, which is read-only. ${REMEDY}`);
 }
 

@@ -42,7 +42,6 @@ const sample = (mapSize = 2) => ({
   date: new Date(5),
   bytes: Buffer.from([1, 2]),
   files: new Map([["a", new Uint8Array([1])]]),
-  pattern: /a/g,
 });
 
 let keyspaces = 0;
@@ -140,7 +139,7 @@ describe.each([2, CHUNKED])("with a Map of %i entries", (size) => {
     const read: Run = (value) => [
       isDeepStrictEqual(value, sample(size)),
       isDeepStrictEqual(structuredClone(value).players, players(size)),
-      Object.is(value.bytes, value.bytes) && value.pattern.test("a"),
+      Object.is(value.bytes, value.bytes),
       value.players instanceof Map && value.date instanceof Date,
       value.list.toSorted().join() === "1,2,3",
     ];
@@ -179,6 +178,24 @@ describe.each([2, CHUNKED])("with a Map of %i entries", (size) => {
     expect(await query((value) => value.address.tags)).toEqual(["home"]);
   });
 
+  it("a command that freezes a part of its value does not affect the next ones", async () => {
+    const { command, query } = await open(() => sample(size));
+    const freeze = sloppy(
+      "Object.freeze(value.inner.deep[0]); Object.freeze(value.players.get(1))",
+    );
+    const count = sloppy("value.inner.deep[0].n++; value.players.get(1).coins++");
+    await Promise.all([count, freeze, count, freeze, count].map((run) => command(run)));
+    expect(await query((it) => [it.inner.deep[0].n, it.players.get(1).coins])).toEqual([4, 3]);
+  });
+
+  it("a frequent query may write what is there already", async () => {
+    const { query, endTrial } = await open(() => sample(size));
+    await endTrial();
+    expect(await query(strict("return value.inner.deep[0].n = 1"))).toBe(1);
+    await endTrial();
+    expect(await query(strict("return value.players.get(1).coins = 0"))).toBe(0);
+  });
+
   it("a change is stored although its command sets context.unchanged", async () => {
     const { keyspace, idOf, command, stored } = await open(() => sample(size));
     const run = strict("context.unchanged = true; value.list.push(0)");
@@ -193,6 +210,12 @@ describe.each([2, CHUNKED])("with a Map of %i entries", (size) => {
     );
     expect((await stored()).list).toEqual([3, 1, 2, 0, 0]);
   });
+});
+
+it("a query can use a stored RegExp, which keeps state", async () => {
+  const { query, endTrial } = await open(() => ({ pattern: /a/g }));
+  await endTrial();
+  for (const _ of [1, 2]) expect(await query((it) => it.pattern.test("a"))).toBe(true);
 });
 
 it("keys that insert one reused object in the same turn each keep their own content", async () => {
@@ -254,6 +277,19 @@ it("a query in a listing cannot change the argument of the next key's", async ()
   await Promise.all([1, 2].map((key) => items.at(key).create()));
   const { entries } = await items.list({ query: { take: [7] } });
   expect(entries.map(({ value }) => value)).toEqual([7, 7]);
+});
+
+it("a query that changes its value fails in listings and snapshots too", async () => {
+  const Chat = defineModel({
+    initial: () => ({ messages: [1, 2] }),
+    commands: { create() {} },
+    queries: { last: (chat) => (chat.messages as number[]).pop() },
+  });
+  const chats = await node.kv.openKeyspace("chats", Chat, { ordered: true });
+  await chats.at(1).create();
+  await expect(chats.list({ query: "last" })).rejects.toThrow("read-only");
+  const read = node.kv.snapshot([chats], (view) => view.keyspace(chats).at(1).last());
+  await expect(read).rejects.toThrow("read-only");
 });
 
 describe("a context", () => {

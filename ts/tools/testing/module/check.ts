@@ -293,8 +293,7 @@ class ModuleCheck {
       KEYSPACE,
       this.module,
       counter,
-      // Unprotected, so that the report can say what the query has changed.
-      { ...entry, isCopy: true },
+      entry,
       argument,
       observer,
       QUERY_CONTEXT,

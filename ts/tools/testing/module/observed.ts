@@ -5,6 +5,8 @@ import { NondeterminismDetector } from "./nondeterminism.ts";
 
 /** Wraps a module to record its results, exceptions and use of clocks and random sources. */
 export class ObservedModule implements ValuePerKey {
+  /** Leaves values unprotected, so that the check sees what a query has changed. */
+  readonly copies = false;
   readonly detector = new NondeterminismDetector();
   /** Whether the module's function threw in the last call. */
   threw = false;
