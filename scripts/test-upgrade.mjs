@@ -13,8 +13,15 @@ import { parseArgs } from "node:util";
 import { ROOT, run, ScriptError, script, step } from "./steps.mjs";
 
 /** The oldest release that a rolling upgrade may start from. */
-const PREVIOUS = { version: "0.4.0", commit: "dfbbf0a19d816143dcf4561f413c1eea114dd786" };
-const LOADS = [[], ["--local-reads"], ["--client-reads"], ["--transactions"], ["--queue"]];
+const PREVIOUS = { version: "0.5.0", commit: "746ba3e3856db96404ebf6c192ea260f8fc6b743" };
+const LOADS = [
+  [],
+  ["--local-reads"],
+  ["--client-reads"],
+  ["--transactions"],
+  ["--queue"],
+  ["--indexes"],
+];
 
 const { values } = parseArgs({
   options: {

@@ -82,7 +82,8 @@ describe.each([
   { release: "0.2.0-format-7", isMidSplit: false },
   { release: "0.3.0", isMidSplit: true, hasParts: true },
   { release: "0.4.0", isMidSplit: true, hasParts: true },
-])("release $release", ({ release, isMidSplit, hasParts }) => {
+  { release: "0.5.0", isMidSplit: true, hasParts: true, savesGroups: true },
+])("release $release", ({ release, isMidSplit, hasParts, savesGroups }) => {
   const unpack = () => unpackSample(`cluster-${release}.json.br`, scratchDirectory());
 
   it("upgrades by stopping all nodes, and serves before the last one returns", async () => {
@@ -138,8 +139,11 @@ describe.each([
   it("restores its backup", async () => {
     const node = await openNode(QUICK);
     for (const name of KEYSPACES) await node.kv.openKeyspace(name, values, null, { maxShards: 1 });
+    await node.fleet.bindGroupModule("sum", sum);
     const { keys } = await node.fleet.admin.restore(join(unpack(), "backup"));
-    expect(keys).toBe(contents.length + 3 + SPLIT_KEYS + (hasParts ? PART_KEYS : 0));
+    const others = (hasParts ? PART_KEYS : 0) + (savesGroups ? 1 : 0);
+    expect(keys).toBe(contents.length + 3 + SPLIT_KEYS + others);
+    if (savesGroups) expect(await node.fleet.command("sum", 4, PATIENT)).toBe(10);
     await checkKeyspaces(node);
     if (hasParts) await checkParts(node);
   });

@@ -7,7 +7,7 @@
  * | `0.1.0` | 0.1.0, with legacy shards | in the middle of a split |
  * | `0.2.0-format-5` | 0.2.0 with directory format 5 | in the middle of a split |
  * | `0.2.0-format-7` | 0.2.0 with directory format 7 | at rest |
- * | `0.3.0`, `0.4.0` | Those releases, with a store, a queue and a transaction too | in the middle of a split |
+ * | `0.3.0` to `0.5.0` | Those releases, with a store, a queue and a transaction too | in the middle of a split |
  */
 import assert from "node:assert";
 import { spawnSync } from "node:child_process";
