@@ -45,8 +45,10 @@ import type {
   StoredValue,
   TopView,
   TransferredLeader,
+  UpgradeView,
   VerifyView,
 } from "./types.ts";
+import { finalizeUpgrade } from "./upgrade.ts";
 import { verify } from "./verify.ts";
 
 /** `RaftFleet.recoverGroups` of the node. */
@@ -195,6 +197,17 @@ export class AdminFunctions {
    */
   async safeToStop(node: string): Promise<SafetyView> {
     return safeToStop(await this.ports(), requireString("node", node));
+  }
+
+  /**
+   * Raises the cluster's feature level now, instead of a day after the last member was upgraded.
+   * If the members' release has a new level, that rules out a rollback for good.
+   *
+   * @returns The level, and whether a rollback is still possible.
+   * @throws `UPGRADE_REQUIRED` if a member, reachable or not, lacks the level.
+   */
+  async finalizeUpgrade(): Promise<UpgradeView> {
+    return finalizeUpgrade(await this.ports());
   }
 
   /**
@@ -463,6 +476,7 @@ guardArguments(AdminFunctions, "admin", {
   transferLeader: "group, node",
   drain: "node, options",
   safeToStop: { takes: "node", remedy: "Check and stop one node at a time." },
+  finalizeUpgrade: { takes: "", remedy: "It always enables the newest level." },
   split: { takes: "shard", remedy: "The split point is chosen automatically." },
   merge: { takes: "shard", remedy: "The neighbouring shard is chosen automatically." },
   verify: "group",

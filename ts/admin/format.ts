@@ -1,5 +1,5 @@
 /** Human-readable formatting that the CLI and the dashboard's page share. */
-import type { RestorePointsView, SnapshotView, TransferView } from "./types.ts";
+import type { RestorePointsView, SnapshotView, TransferView, UpgradeView } from "./types.ts";
 
 /** An integer with thousands separators. */
 export function count(value: number): string {
@@ -73,4 +73,15 @@ export function transferText({ kind, from, to, step, progress }: TransferView): 
 export function snapshotText({ group, node, task, to, progress }: SnapshotView): string {
   const target = to === undefined ? "" : ` to ${shortName(to)}`;
   return `${shortName(node)} ${task}s a snapshot of ${group}${target}: ${Math.floor(100 * progress)} %`;
+}
+
+/** Says whether a rollback is possible, and what the next feature level waits for. */
+export function upgradeText(view: UpgradeView): string {
+  const { featureLevel, newestLevel, rollbackTo, waitsFor, finalizesAt } = view;
+  const until = finalizesAt === null ? "" : ` until ${finalizesAt.slice(0, 19)}Z`;
+  const rollback =
+    rollbackTo === null ? "no rollback is possible" : `can roll back to ${rollbackTo}${until}`;
+  const next =
+    waitsFor.length === 0 ? "" : `; level ${newestLevel} waits for ${waitsFor.join(", ")}`;
+  return `feature level ${featureLevel}, ${rollback}${next}`;
 }

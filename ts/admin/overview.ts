@@ -51,6 +51,7 @@ import type {
   TopView,
   TransferView,
 } from "./types.ts";
+import { upgradeView } from "./upgrade.ts";
 
 /** The data collected from all nodes for one view. */
 interface Survey {
@@ -190,6 +191,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     calls: sumCalls(found.reports),
     clients: mergeClients(found.reports),
     ...(points.view && { restorePoints: points.view }),
+    upgrade: upgradeView(fleet),
   };
   return { status, nodes, groups: allGroups, reports: found.reports };
 }

@@ -71,6 +71,8 @@ export interface AdminPorts {
   fleet(): FleetState;
   /** False only if no transaction has begun before this call. */
   mayHaveTransactions(): Promise<boolean>;
+  /** Enables a feature level for good. @throws `UPGRADE_REQUIRED` while a member lacks it */
+  enableFeatureLevel(level: number): Promise<void>;
   /** The local copy of the directory state. @throws `NOT_ACTIVE` before `RaftKV.init` */
   directory(): DirectoryState;
   /** Whether `RaftKV.init` was called on this node. */

@@ -93,6 +93,22 @@ export interface StatusView {
   readonly clients: ClientsView;
   /** Absent if no member has, or ever had, the `backup` option. */
   readonly restorePoints?: RestorePointsView | undefined;
+  /** 0.5.0 omits this. */
+  readonly upgrade?: UpgradeView;
+}
+
+/** The progress of an upgrade, and whether it can be undone. */
+export interface UpgradeView {
+  /** The feature level that the cluster relies on. A release without it cannot join. */
+  readonly featureLevel: number;
+  /** The level of the newest release among the members. */
+  readonly newestLevel: number;
+  /** The release to which a rolling restart can return, or `null` if there is none. */
+  readonly rollbackTo: string | null;
+  /** The members that must be upgraded or removed before the level can rise. */
+  readonly waitsFor: readonly string[];
+  /** When the level will rise by itself, in ISO 8601, or `null` if no rise is scheduled. */
+  readonly finalizesAt: string | null;
 }
 
 /** The state of continuous restore points. Times are ISO 8601. */

@@ -2,18 +2,21 @@
  * The gates for peers of 0.4.0 and the refusal of older ones, on this release with altered messages.
  * `scripts/test-upgrade.mjs` mixes real builds.
  */
-import { expect, it, onTestFinished, vi } from "vitest";
+import { beforeEach, expect, it, onTestFinished, vi } from "vitest";
 import { ClusterMember } from "../../../ts/cluster/membership/cluster-member.ts";
 import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
 import { createNode, openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { PROBE_CALL, ROUTES_CALL } from "../../../ts/node/client/route-server.ts";
+import { keepLevelLow } from "../node/support/feature-level.ts";
 import { coreOf, gatewayCoreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { newClient, ONE_SHARD, startMembers } from "./members.ts";
 
 const ADVICE = { code: "CLUSTER_MISMATCH", message: expect.stringContaining("stop all nodes") };
+
+beforeEach(keepLevelLow);
 
 /** Starts a node that describes itself as 0.4.0 does, or with a lower level. */
 async function joinAsOlder(seed: string, featureLevel = 3): Promise<RaftKVNode> {

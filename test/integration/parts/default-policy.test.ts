@@ -6,6 +6,7 @@ import type { LocalKeyspaces } from "../../../ts/node/keyspaces/local-keyspaces.
 import { openCounters, openQueue } from "../../../ts/parts/index.ts";
 import { PART_MODULES } from "../../../ts/parts/modules.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
+import { keepLevelLow } from "../node/support/feature-level.ts";
 import { coreOf, lifecycleOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
@@ -37,11 +38,11 @@ test("parts and keyspaces without a policy are automatic, and can leave it and r
   expect(await kv.getKeyspacePolicy("c")).toEqual(new SplitMergePolicy({ maxShards: 4 }));
   await kv.setKeyspacePolicy("c", SplitMergePolicy.automatic);
   expect(await isAutomatic(node, "c")).toBe(true);
-  expect(coreOf(node).features.isEnabled(2)).toBe(false);
 });
 
 test("the directory stores the kind once level 4 is enabled, and 0.4.0's readers never get it", async () => {
   const [listen] = await freeAddresses(1);
+  keepLevelLow();
   const node = await openNode({ listen });
   const client = await connect({ seeds: [listen!], logger: null });
   onTestFinished(() => client.close());

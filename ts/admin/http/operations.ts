@@ -79,6 +79,12 @@ const OPERATIONS: readonly Operation<AdminFunctions>[] = [
       }),
   },
   {
+    name: "finalize-upgrade",
+    isReadOnly: false,
+    parameters: [],
+    run: (admin) => admin.finalizeUpgrade(),
+  },
+  {
     name: "split",
     isReadOnly: false,
     parameters: ["shard"],

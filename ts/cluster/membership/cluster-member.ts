@@ -42,6 +42,7 @@ import {
   seedRpcTimeout,
 } from "./joining.ts";
 import { Departure } from "./leaving.ts";
+import { LevelRaiser } from "./level-raiser.ts";
 import { OutdatedMembers } from "./outdated-members.ts";
 import { peerPortWarnings, peerTlsConfig, watchCertificate } from "./peer-security.ts";
 
@@ -96,6 +97,9 @@ export class ClusterMember {
   readonly discovery: PeerDiscovery;
   readonly invitations: Invitations;
   private readonly outdated: OutdatedMembers;
+  private readonly levels: LevelRaiser;
+  /** Whether this node has founded its cluster in this run. */
+  private hasFounded = false;
   /**
    * Set while a newly admitted node replays the fleet's log, whose old entries name departed nodes.
    */
@@ -113,6 +117,7 @@ export class ClusterMember {
     this.calls = core.calls;
     this.addresses = new AddressBook(core, () => this.joined);
     this.outdated = new OutdatedMembers(core);
+    this.levels = new LevelRaiser(core);
     this.discovery = new PeerDiscovery(core, {
       addresses: this.addresses,
       address: () => this.address,
@@ -313,6 +318,7 @@ export class ClusterMember {
     this.discovery.callSeedsThatLeft();
     this.invitations.update();
     if (this.joined) this.outdated.update();
+    if (this.joined) this.levels.update();
   }
 
   /** Makes the engine reject all messages from nodes that were declared lost. */
@@ -331,6 +337,7 @@ export class ClusterMember {
     this.addresses.close();
     this.discovery.close();
     this.invitations.close();
+    this.levels.close();
     this.awaitingFleet.rejectAll(error);
     this.leaving.close(error);
   }
@@ -350,6 +357,7 @@ export class ClusterMember {
     await this.outdated.check();
     this.joined = true;
     this.outdated.update();
+    this.levels.update();
     this.joinedAt ??= performance.now();
     this.isNewcomer = false;
     this.addresses.scheduleCleanup();
@@ -437,6 +445,7 @@ export class ClusterMember {
     const self = { node: core.nodeId, address: this.address ?? "" };
     await this.context.openFleet(() => engine.createGroupWith(FLEET_GROUP, descriptor, [self]));
     this.fleetStored = true;
+    this.hasFounded = true;
     const random = 1 + Math.floor(Math.random() * (CLUSTER_ID_END - 1));
     await this.setCluster(this.cluster === 0 ? random : this.cluster);
   }
@@ -465,7 +474,9 @@ export class ClusterMember {
       const clusterId = this.cluster.toString(36);
       await core.fleetCommand({ type: "foundCluster", clusterId, founder: core.nodeId });
     }
-    await core.fleetCommand({ type: "joinNode", now: Date.now(), node: this.description() });
+    const node = this.description();
+    await core.fleetCommand({ type: "joinNode", now: Date.now(), node });
+    await this.levels.start(this.hasFounded ? node.featureLevel : 0);
     await this.discovery.registered();
   }
 

@@ -56,6 +56,8 @@ export type FleetCommand =
   | { readonly type: "enableTransactions" }
   /** Enables a level above the first for good. Refused unless all nodes have it. */
   | { readonly type: "enableFeatureLevel"; readonly level: number }
+  /** Starts the rollback period. Refused unless all nodes have a level above that of 0.5.0. */
+  | { readonly type: "noteUpgrade"; readonly now: number }
   /** Sets the next target of at most `limit` misplaced groups. */
   | { readonly type: "balance"; readonly limit: number }
   | BeginRestorePoint
@@ -207,6 +209,7 @@ export interface FleetReplies {
   setGroupOptions: { readonly ok: true } | FleetError;
   enableTransactions: { readonly ok: true } | FleetError;
   enableFeatureLevel: { readonly ok: true } | FleetError;
+  noteUpgrade: { readonly ok: true } | FleetError;
   adoptStray: { readonly ok: true };
   noteRewind: { readonly ok: true };
   renewGroup: { readonly ok: true };

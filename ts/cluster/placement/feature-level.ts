@@ -21,6 +21,10 @@ export const FIRST_FEATURE_LEVEL = 1;
 export const BASE_FEATURE_LEVEL = 3;
 /** The level of this release. */
 export const FEATURE_LEVEL = 4;
+/** The release to which a cluster can roll back while it relies on no higher level. */
+export const PREVIOUS_RELEASE = { version: "0.5.0", level: 4 } as const;
+/** How long a cluster stays able to roll back after its last member was upgraded. */
+export const ROLLBACK_PERIOD_MS: number = 24 * 60 * 60 * 1_000;
 /** Up to this level, that of 0.4.0, enabling a level also enables transactions. Logs replay so. */
 export const LAST_LEVEL_WITH_TRANSACTIONS = 3;
 
@@ -73,4 +77,18 @@ export function nodesBlocking(nodes: Iterable<FleetNode>, level: number): FleetN
 /** The level that the cluster relies on. Nodes below it cannot join. It never falls. */
 export function enabledFeatureLevel({ featureLevel, transactionsEnabled }: FleetState): number {
   return featureLevel ?? (transactionsEnabled ? FIRST_FEATURE_LEVEL : 0);
+}
+
+/** The highest level that any node has announced. */
+export function newestFeatureLevel({ nodes }: FleetState): number {
+  return Math.max(0, ...nodes.values().map(featureLevelOf));
+}
+
+/** Whether every member has a level that would rule out a rollback, and that is not enabled yet. */
+export function isUpgradeUnfinalized(fleet: FleetState): boolean {
+  const level = newestFeatureLevel(fleet);
+  return (
+    level > Math.max(enabledFeatureLevel(fleet), PREVIOUS_RELEASE.level) &&
+    nodesBlocking(fleet.nodes.values(), level).length === 0
+  );
 }

@@ -20,6 +20,7 @@ import type {
 import {
   enabledFeatureLevel,
   FIRST_FEATURE_LEVEL,
+  isUpgradeUnfinalized,
   LAST_LEVEL_WITH_TRANSACTIONS,
   nodesBlocking,
 } from "./feature-level.ts";
@@ -73,7 +74,8 @@ const PLACING_COMMANDS: readonly FleetCommand["type"][] = ["addGroup", "renewGro
  * The flag admitted nodes of 0.2.0 (format 5) until then, and is part of the checksummed state.
  */
 function applyAndTrackRules(state: FleetState, command: FleetCommand): Outcome {
-  const [reply, next] = applyFleetCommand(state, command);
+  const [reply, applied] = applyFleetCommand(state, command);
+  const next = withoutEndedUpgrade(applied);
   const isTracked = PLACING_COMMANDS.includes(command.type) && !state.needsSafePlacement;
   if (!isTracked || !usesSafePlacement(state)) return [reply, next];
   const nodes = new Map([...state.nodes].map(([id, { placesSafely: _, ...node }]) => [id, node]));
@@ -83,6 +85,13 @@ function applyAndTrackRules(state: FleetState, command: FleetCommand): Outcome {
     .changesSince(legacy.groups)
     .some(({ before, after }) => targetOf(before) !== targetOf(after));
   return [reply, differs ? { ...next, needsSafePlacement: true } : next];
+}
+
+/** The rollback period ends when the level is enabled, or a member is rolled back. */
+function withoutEndedUpgrade(state: FleetState): FleetState {
+  if (state.upgradedAt === undefined || isUpgradeUnfinalized(state)) return state;
+  const { upgradedAt: _ended, ...rest } = state;
+  return rest;
 }
 
 function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
@@ -115,6 +124,9 @@ function applyFleetCommand(state: FleetState, command: FleetCommand): Outcome {
       return enableTransactions(state);
     case "enableFeatureLevel":
       return enableFeatureLevel(state, command.level);
+    case "noteUpgrade":
+      if (!isUpgradeUnfinalized(state)) return refuseUnknownCommand(state);
+      return [{ ok: true }, { upgradedAt: command.now, ...state }];
     case "balance":
       return balance(state, command.limit);
     case "beginRestorePoint":
@@ -152,7 +164,7 @@ function refuseUnknownCommand(state: FleetState): Outcome {
   return refuse(state, "INVALID_OPTION", "not a command of the fleet");
 }
 
-/** A node of 0.4.0 applies this command too, so the refusal must be the one that it computes. */
+/** The refusal is the one that 0.4.0 computed, so that its logs replay to the same replies. */
 function enableFeatureLevel(state: FleetState, level: number): Outcome {
   if (nodesBlocking(state.nodes.values(), level).length > 0) return refuseUnknownCommand(state);
   if (level <= enabledFeatureLevel(state)) return [{ ok: true }, state];

@@ -71,6 +71,8 @@ export interface FleetState {
   readonly transactionsEnabled?: true;
   /** Read through `enabledFeatureLevel`. */
   readonly featureLevel?: number;
+  /** Since when every member has had a level that is not enabled, as Unix time in milliseconds. */
+  readonly upgradedAt?: number;
   /** Absent until a member has tried to write a restore point. */
   readonly restorePoints?: RestorePointsRecord;
 }

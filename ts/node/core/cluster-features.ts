@@ -38,7 +38,8 @@ export interface ClusterFeaturesPorts {
  *
  * - A message that a member of 0.4.0 would reject or ignore needs `isSupported`.
  * - Anything that such a member would misread in a log or snapshot needs `isEnabled`, after
- *   `require`. Enabling a level rules out a downgrade, so it waits for the first use.
+ *   `require`. That rules out a rollback, so only a feature that the application uses may call
+ *   it. An optimisation checks `isEnabled`, and waits for `LevelRaiser`.
  * - Transactions have a switch of their own, which also waits for the first use. Until then a
  *   backup needs no cut, so it survives a failover without starting over.
  * - Clients announce no level. Members must keep serving those of 0.4.0.

@@ -131,6 +131,10 @@ export class NodeAdminPorts implements AdminPorts {
     return this.core.features.mayHaveTransactions();
   }
 
+  enableFeatureLevel(level: number): Promise<void> {
+    return this.core.features.require(level);
+  }
+
   directory(): DirectoryState {
     const state = this.keyspaces.directory;
     if (state !== undefined) return state;

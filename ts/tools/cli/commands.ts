@@ -7,6 +7,7 @@ import { command, deleteKey, get, keys, query, set } from "./commands/data.ts";
 import { demo } from "./commands/demo.ts";
 import { drain } from "./commands/drain.ts";
 import { exportData } from "./commands/export.ts";
+import { finalizeUpgrade } from "./commands/finalize-upgrade.ts";
 import { groups } from "./commands/groups.ts";
 import { importData } from "./commands/import.ts";
 import { index } from "./commands/indexes.ts";
@@ -32,7 +33,7 @@ import { verify } from "./commands/verify.ts";
 export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>> = {
   Server: [serve],
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
-  Maintenance: [transferLeader, drain, safeToStop, split, merge],
+  Maintenance: [transferLeader, drain, safeToStop, finalizeUpgrade, split, merge],
   Data: [keys, get, set, deleteKey, query, command, index, queue, exportData, importData],
   "Backup and recovery": [backup, restorePoints, restore, abandonRestore, recover],
   Diagnostics: [verify, sysdump],

@@ -102,6 +102,5 @@ test("keyspaces start with one leader, and the shards of an explicit policy merg
   for (const one of nodes) {
     expect((await decisionsOf(one, 1)).filter((it) => it.startsWith("merged"))).not.toEqual([]);
     expect((await one.kv.getKeyspacePolicy("fixed"))?.isAutomatic()).toBe(true);
-    expect(coreOf(one).features.isEnabled(2)).toBe(false);
   }
 });

@@ -7,6 +7,7 @@ import { type IndexProgress, RaftKVError } from "../../../../ts/index.ts";
 import { Leadership } from "../../../../ts/shard/leader/leadership.ts";
 import { newClient } from "../../clients/members.ts";
 import { startCluster } from "../support/cluster.ts";
+import { keepLevelLow } from "../support/feature-level.ts";
 import { coreOf } from "../support/internals.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
@@ -186,6 +187,7 @@ it("a client can order a built-in keyspace", async () => {
 });
 
 it("a member raises its directory's format when a feature level is enabled", async () => {
+  keepLevelLow();
   const dataDir = scratchDirectory();
   const format = () => readFileSync(join(dataDir, "format"), "utf8");
   const node = await openNode({ ...QUICK, dataDir });

@@ -3,6 +3,7 @@ import { expect, it, onTestFinished, vi } from "vitest";
 import type { NodeOptions, RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
 import { ID_SEGMENTS_LEVEL, ID_TICK_MS } from "../../../../ts/shard/leader/write/shard-ids.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
+import { keepLevelLow } from "../support/feature-level.ts";
 import { coreOf } from "../support/internals.ts";
 import { metricOf } from "../support/metrics.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
@@ -189,6 +190,7 @@ it("ids outlast a jump of the clock and a failover", async () => {
 });
 
 it("ids from before the last member's upgrade are honoured after it", async () => {
+  keepLevelLow();
   const node = await openNode();
   const counters = await countersOf(node);
   const { features } = coreOf(node);
@@ -205,6 +207,7 @@ it("ids from before the last member's upgrade are honoured after it", async () =
 });
 
 it("no id is forgotten while the feature level cannot be enabled", async () => {
+  keepLevelLow();
   const node = await openNode();
   const counters = await countersOf(node);
   const require = vi.spyOn(coreOf(node).features, "require").mockRejectedValue(new Error("down"));

@@ -32,16 +32,15 @@ function createGate() {
   return { gate, world };
 }
 
-it("enables the feature level with the first write after all members have it", async () => {
+it("never enables the feature level, and opens with the first write after it", async () => {
   const { gate, world } = createGate();
-  world.isEnabled = world.isSupported = false;
+  world.isEnabled = false;
   gate.update();
   gate.hostWrote();
   await vi.runAllTimersAsync();
   expect([world.isEnabled, world.isAllowed]).toEqual([false, false]);
-  world.isSupported = true;
+  world.isEnabled = true;
   gate.hostWrote();
-  await vi.runAllTimersAsync();
   expect(world.isAllowed).toBe(true);
 });
 

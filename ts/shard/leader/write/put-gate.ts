@@ -39,7 +39,6 @@ export class PutGate {
   /** Runs during a pause. */
   private timer: NodeJS.Timeout | undefined;
   private wasNeeded = false;
-  private isEnabling = false;
 
   constructor(context: PutGateContext) {
     this.context = context;
@@ -60,19 +59,9 @@ export class PutGate {
     if ((this.isOpen || wasOpen) && !engine.isEnding) engine.allowPuts(group, this.isOpen);
   }
 
-  /** Reports a write through the host. The first one enables the feature level. */
+  /** Reports a write through the host, which opens the gate if it may be open. */
   hostWrote(): void {
-    const { features, isEligible } = this.context;
-    if (this.isOpen || this.isEnabling || this.timer !== undefined || !isEligible()) return;
-    if (features.isEnabled(PUTS_LEVEL)) this.update();
-    else if (features.isSupported(PUTS_LEVEL)) {
-      const ended = () => {
-        this.isEnabling = false;
-        this.update();
-      };
-      this.isEnabling = true;
-      features.require(PUTS_LEVEL).then(ended, ended);
-    }
+    if (!this.isOpen && this.timer === undefined) this.update();
   }
 
   /** Reports that the host has processed the entry of puts at this index. */

@@ -1,6 +1,12 @@
 /** `raft-kv status` */
 
-import { restorePointsText, snapshotText, spanText, transferText } from "../../../admin/format.ts";
+import {
+  restorePointsText,
+  snapshotText,
+  spanText,
+  transferText,
+  upgradeText,
+} from "../../../admin/format.ts";
 import { describeProgress } from "../../../admin/indexes/types.ts";
 import type {
   CallsView,
@@ -61,6 +67,7 @@ export const status: CliCommand = {
       ["served by", `${view.node}, raft-kv ${view.version}`],
       ["storage", storageSummary(view.storage)],
     ];
+    if (view.upgrade !== undefined) rows.push(["upgrade", upgradeText(view.upgrade)]);
     if (view.fullestShard !== undefined) {
       const { name, ...stored } = view.fullestShard;
       rows.push(["fullest", `${name} stores ${storedBytes(stored)}, and splits above that`]);

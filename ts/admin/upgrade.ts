@@ -1,0 +1,36 @@
+/** Whether the cluster can still roll back, and the operator's command that ends that. */
+import {
+  enabledFeatureLevel,
+  newestFeatureLevel,
+  nodesBlocking,
+  PREVIOUS_RELEASE,
+  ROLLBACK_PERIOD_MS,
+} from "../cluster/placement/feature-level.ts";
+import type { FleetState } from "../cluster/placement/state.ts";
+import type { AdminPorts } from "./ports.ts";
+import type { UpgradeView } from "./types.ts";
+
+/** `featureLevel` may be newer than the local fleet state. */
+export function upgradeView(
+  fleet: FleetState,
+  featureLevel: number = enabledFeatureLevel(fleet),
+): UpgradeView {
+  const newestLevel = Math.max(newestFeatureLevel(fleet), featureLevel);
+  const isPending = featureLevel < newestLevel;
+  const older = isPending ? nodesBlocking(fleet.nodes.values(), newestLevel) : [];
+  const since = isPending ? fleet.upgradedAt : undefined;
+  return {
+    featureLevel,
+    newestLevel,
+    rollbackTo: featureLevel > PREVIOUS_RELEASE.level ? null : PREVIOUS_RELEASE.version,
+    waitsFor: older.map(({ name }) => name),
+    finalizesAt: since === undefined ? null : new Date(since + ROLLBACK_PERIOD_MS).toISOString(),
+  };
+}
+
+/** Enables the newest level now. @throws `UPGRADE_REQUIRED` while a member lacks it */
+export async function finalizeUpgrade(ports: AdminPorts): Promise<UpgradeView> {
+  const level = newestFeatureLevel(ports.fleet());
+  await ports.enableFeatureLevel(level);
+  return upgradeView(ports.fleet(), level);
+}
