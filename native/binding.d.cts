@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (a3b38ac3f66f8ce1) by `npm run build`. Private.
+// Generated from crates/addon/src (9443dab34d5368de) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -216,8 +216,6 @@ export declare class NativeEngine {
   silentNodes(): Array<number>
   /** Durably marks nodes as permanently lost. They are never accepted or dialled again. */
   markNodesLost(nodes: Array<number>): Promise<void>
-  /** Refuses these members until they run 0.5.0 or later. Replaces the previous list. */
-  refuseOutdated(nodes: Array<number>): void
   /**
    * Simulates a partition until the next call: closes and blocks outgoing streams to `to` and
    * incoming streams from `from`. The engine must be listening.

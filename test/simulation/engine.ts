@@ -346,8 +346,6 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
     return [];
   }
 
-  refuseOutdated(): void {}
-
   async markNodesLost(): Promise<void> {}
 
   async forgetRemoved(): Promise<void> {}

@@ -410,7 +410,6 @@ export class AdminFunctions {
    * @throws `MODULE_NOT_BOUND` if no node has a keyspace's code.
    * @throws `UNIQUE_VIOLATION` if a unique index refuses a saved key. This is checked before writing.
    * @throws `INVALID_ARGUMENT` if `exact`, `prefix` or `as` does not suit a built-in part.
-   * @throws `UPGRADE_REQUIRED` for those options and `dryRun` while a node runs 0.4.0.
    * @throws `NO_SUCH_KEYSPACE` if a keyspace is removed during the restore.
    * @throws `NO_LEADER` if a shard stays without a leader.
    * @throws `ABORTED` if the signal is aborted.

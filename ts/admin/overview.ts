@@ -234,7 +234,7 @@ function declaredIndexViews(directory: DirectoryState, reports: ReportsByNode): 
   const indexedHashes = ({ group, start, end }: DirectoryShard, index: number) => {
     const report = reports.get(leaders.get(group) ?? 0);
     if (report === undefined) return Number.NaN;
-    const below = report.declaredBelow?.get(group)?.get(index) ?? 0;
+    const below = report.declaredBelow.get(group)?.get(index) ?? 0;
     return Math.max(0, Math.min(end, below) - start);
   };
   return [...directory.keyspaces.values()].flatMap((keyspace) =>
@@ -262,7 +262,6 @@ export function keyspaceViews(directory: DirectoryState): KeyspaceView[] {
   const views = [...directory.keyspaces.values()].map(({ name, policy, settings, shards }) => {
     const sum = (of: "keys" | "size" | "load") =>
       shards.reduce((total, { statistics }) => total + (statistics?.[of] ?? 0), 0);
-    // Backups and the CLI of 0.4.0 read this.
     const set = Object.entries(withoutKind(policy)).filter(([, value]) => value !== undefined);
     return {
       name,

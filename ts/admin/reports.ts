@@ -65,18 +65,17 @@ export interface NodeReport {
   readonly transactions: TransactionsView;
   /** For the groups in `leads` that have an ordered index, the hash below which it is complete. */
   readonly indexedBelow: ReadonlyMap<number, number>;
-  /** The same for their declared indexes, by number. 0.4.0 omits this. */
-  readonly declaredBelow?: ReadonlyMap<number, ReadonlyMap<number, number>>;
+  /** The same for their declared indexes, by number. */
+  readonly declaredBelow: ReadonlyMap<number, ReadonlyMap<number, number>>;
   /** The stored bytes of the shards in `leads`. */
   readonly shardBytes: ReadonlyMap<number, number>;
   readonly host: string;
   readonly traffic: TrafficReport;
-  /** Empty unless it leads the directory. 0.4.0 omits this. */
-  readonly busyShards?: readonly BusyShardView[];
-  /** If it leads the directory, the copied share of each transfer by workflow ID. 0.4.0 omits this. */
+  /** Empty unless it leads the directory. */
+  readonly busyShards: readonly BusyShardView[];
+  /** If it leads the directory, the copied share of each transfer by workflow ID. */
   readonly copyProgress?: ReadonlyMap<number, number> | undefined;
-  /** 0.4.0 omits this. */
-  readonly snapshots?: ReturnType<NativeEngine["snapshotProgress"]>;
+  readonly snapshots: ReturnType<NativeEngine["snapshotProgress"]>;
 }
 
 /** Reports by node ID; `undefined` for a node that did not respond. */

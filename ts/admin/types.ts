@@ -69,20 +69,19 @@ export interface StatusView {
   /** The shard that is nearest to the automatic policy's byte limit, if any has that policy. */
   readonly fullestShard?: (StoredBytes & { readonly name: string }) | undefined;
   readonly transfers: readonly TransferView[];
-  /** 0.4.0 omits them. */
-  readonly snapshots?: readonly SnapshotView[];
+  readonly snapshots: readonly SnapshotView[];
   /** The automatic policy's latest changes, oldest first. */
   readonly decisions: readonly DecisionView[];
-  /** Up to ten full or busy shards that stay as they are, and why. 0.4.0 omits them. */
-  readonly busyShards?: readonly BusyShardView[];
+  /** Up to ten full or busy shards that stay as they are, and why. */
+  readonly busyShards: readonly BusyShardView[];
   /** Failing schedules are application errors and do not affect `healthy`. */
   readonly schedules: SchedulesView;
   /** Pending calls of retried hooks, by keyspace or group. Zero counts are omitted. */
   readonly hookCallsWaiting: Readonly<Record<string, number>>;
   /** The progress, from 0 to 1, of each keyspace whose ordered index is being built. */
-  readonly indexing?: Readonly<Record<string, number>>;
-  /** The declared indexes of all keyspaces. 0.4.0 omits them. */
-  readonly indexes?: readonly IndexView[];
+  readonly indexing: Readonly<Record<string, number>>;
+  /** The declared indexes of all keyspaces. */
+  readonly indexes: readonly IndexView[];
   /** Absent until a member has seen a transaction. */
   readonly transactions?: TransactionsView | undefined;
   /**

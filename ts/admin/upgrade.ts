@@ -3,6 +3,7 @@ import {
   enabledFeatureLevel,
   newestFeatureLevel,
   nodesBlocking,
+  outdatedMembers,
   PREVIOUS_RELEASE,
   ROLLBACK_PERIOD_MS,
 } from "../cluster/placement/feature-level.ts";
@@ -19,10 +20,12 @@ export function upgradeView(
   const isPending = featureLevel < newestLevel;
   const older = isPending ? nodesBlocking(fleet.nodes.values(), newestLevel) : [];
   const since = isPending ? fleet.upgradedAt : undefined;
+  // 0.5.0 would let a member of 0.4.0 return, which cannot read what this release writes.
+  const canRollBack = featureLevel <= PREVIOUS_RELEASE.level && outdatedMembers(fleet).length === 0;
   return {
     featureLevel,
     newestLevel,
-    rollbackTo: featureLevel > PREVIOUS_RELEASE.level ? null : PREVIOUS_RELEASE.version,
+    rollbackTo: canRollBack ? PREVIOUS_RELEASE.version : null,
     waitsFor: older.map(({ name }) => name),
     finalizesAt: since === undefined ? null : new Date(since + ROLLBACK_PERIOD_MS).toISOString(),
   };

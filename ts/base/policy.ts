@@ -67,12 +67,10 @@ export const AUTOMATIC_POLICY: SplitMergePolicyFields = Object.freeze({
   mergeThresholdRatio: 0.5,
 });
 
-/** The feature level from which the directory stores `kind`. */
-export const POLICY_KIND_LEVEL = 4;
-/** 0.4.0 has no `kind`. It marks the automatic policy with this as its only threshold. */
+/** The form without `kind`, which 0.4.0 introduced, marks the automatic policy with this as its only threshold. */
 const AUTOMATIC_KEYS_IN_0_4 = 4_194_301;
 
-/** A policy as 0.4.0 reads it, in numbers only. `SplitMergePolicy` decodes this form. */
+/** A policy in numbers only, as backups and views have it. `SplitMergePolicy` decodes this form. */
 export function withoutKind(policy: SplitMergePolicyFields): Omit<SplitMergePolicyFields, "kind"> {
   if (policy.kind === undefined) return policy;
   const { maxShards, minShards, loadPerQueryToMissingKey } = policy;

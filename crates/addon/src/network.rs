@@ -207,16 +207,6 @@ impl NativeEngine {
         )
     }
 
-    /// Refuses these members until they run 0.5.0 or later. Replaces the previous list.
-    #[napi(catch_unwind)]
-    pub fn refuse_outdated(&self, nodes: Vec<f64>) -> Result<()> {
-        let nodes: Vec<u64> = self::nodes("nodes", &nodes)?.into_iter().collect();
-        self.delivery.with_engine(|engine| {
-            engine.refuse_outdated(&nodes);
-            Ok(())
-        })
-    }
-
     /// Simulates a partition until the next call: closes and blocks outgoing streams to `to` and
     /// incoming streams from `from`. The engine must be listening.
     #[napi(catch_unwind)]

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-/// Oldest supported protocol version, that of 0.4.0. 0.3.0 speaks it too, so only the host can tell
-/// them apart: see [`Transport::refuse_outdated`](crate::Transport::refuse_outdated).
-pub const PROTOCOL_MIN: u32 = 2;
+/// Oldest supported protocol version, that of 0.5.0.
+pub const PROTOCOL_MIN: u32 = 3;
 
 /// Newest supported protocol version. Every release raises it, so that the handshake identifies it.
-pub const PROTOCOL_MAX: u32 = 3;
+pub const PROTOCOL_MAX: u32 = 4;
 
 /// Size up to which items are batched into one frame.
 pub const FRAME_BYTES_MAX: usize = 128 * 1024;

@@ -29,8 +29,8 @@ impl fmt::Display for NodeName {
 
 /// Whether two cluster names are equal, ignoring surrounding whitespace and one pair of quotes.
 ///
-/// Environment files leave such characters on a name. A data directory may store them, and
-/// 0.4.0 sends them.
+/// Environment files leave such characters on a name. A data directory that 0.4.0 created
+/// may store them.
 #[must_use]
 pub fn is_same_cluster_name(one: &str, other: &str) -> bool {
     unquote(one) == unquote(other)

@@ -320,12 +320,6 @@ impl Transport {
         self.core.refuse_nodes(nodes);
     }
 
-    /// Refuses these members, which the cluster lists with a release before 0.4.0, unless their
-    /// hello shows an upgrade to 0.5.0 or later. Replaces the previous list.
-    pub fn refuse_outdated(&self, nodes: &[u64]) {
-        self.core.refuse_outdated(nodes);
-    }
-
     /// For tests: blocks outbound streams to the nodes in `to` and inbound streams from those in
     /// `from`, until the next call. Existing streams close immediately. An incoming snapshot
     /// continues until its sender notices the partition.

@@ -235,7 +235,7 @@ describe("reads", () => {
   group.run("k", { set: "v" });
   const codeOf = (request: Uint8Array) => refusalOf(group.machine.query(request)).code;
 
-  it("of keys, which 0.4.0 sends, are told to retry", () => {
+  it("of keys are told to retry", () => {
     const key = ["k", hashOf("k"), fingerprintOf("k")] as const;
     const reads = [shardRead.answer(...key, "get"), shardRead.value(...key), shardRead.keys(0, 1)];
     for (const read of reads) expect(codeOf(encodeValue(read))).toBe("NOT_YET");

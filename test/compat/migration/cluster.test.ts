@@ -8,7 +8,6 @@ import { VERSION } from "../../../ts/base/version.ts";
 import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
 import { openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
-import { coreOf } from "../../integration/node/support/internals.ts";
 import {
   newNode,
   openNode,
@@ -100,9 +99,12 @@ describe.each([
     const added = second.kv.atomic().command("new", "a", { add: 1 });
     expect(await added.command("new", "b", { add: 2 }).commit({ timeout: 20_000 })).toEqual([1, 2]);
 
-    // A node that is down blocks the new level only if it could return without an upgrade.
-    expect(coreOf(first).features.isSupported(FEATURE_LEVEL)).toBe(release !== "0.4.0");
-    if (release !== "0.4.0") await coreOf(first).features.require(FEATURE_LEVEL);
+    // Only a node of 0.4.0 that is down blocks the level, since 0.5.0 would let it return.
+    const upgrade = async () => (await first.fleet.admin.status()).upgrade;
+    if (release === "0.4.0") expect((await upgrade())?.waitsFor).toHaveLength(1);
+    else expect((await upgrade())?.featureLevel).toBe(FEATURE_LEVEL);
+    const addOnce = () => first.kv.command("new", "c", { add: 1 }, { ...PATIENT, id: "once" });
+    expect(await addOnce()).toBe(1);
 
     const third = await start(sample, 2);
     await bindModules(third);
@@ -121,7 +123,9 @@ describe.each([
     expect(shards.reduce((keys, shard) => keys + shard.keys, 0)).toBe(SPLIT_KEYS);
     for (const { version } of await third.fleet.admin.nodes()) expect(version).toBe(VERSION);
     const format = Number(readFileSync(join(sample, "node-2", "format"), "utf8"));
-    expect(format).toBeGreaterThanOrEqual(7);
+    expect(format).toBe(10);
+    await expect.poll(upgrade).toMatchObject({ featureLevel: FEATURE_LEVEL, rollbackTo: "0.5.0" });
+    expect(await addOnce()).toBe(1);
 
     // A backup has the group, or names it.
     const saved = await third.fleet.admin.backup(join(scratchDirectory(), "backup"));

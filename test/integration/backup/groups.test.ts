@@ -143,7 +143,7 @@ it("saves a group whose module no process has bound", async () => {
   expect(keyspaces).toMatchObject([{ name: "group:numbers", keys: 1 }]);
 });
 
-it("hides groups from the CLI of 0.4.0, and writes its format when that can hold everything", async () => {
+it("hides groups on request, and writes the first format when that can hold everything", async () => {
   const { node } = await savedGroup();
   await (await openStore({ kv: node.kv, name: "plain" })).set("a", 1);
   const { keyspaces } = await remoteOf(node.fleet).describe({ withGroups: false });

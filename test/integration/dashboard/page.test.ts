@@ -40,6 +40,7 @@ function sample(at: number, ...numbers: (number | null)[]): Sample {
 function viewAt(at: number): View {
   return {
     ...{ at, node: "node-a", cluster: "c", version: "0", ready: true, reasons: [] },
+    ...{ transfers: [], snapshots: [], busyShards: [], indexes: [] },
     ...{
       nodes: [],
       groupCount: 0,
@@ -141,6 +142,7 @@ test("segments cover the hash space, with or without aggregation", () => {
     policy: "automatic" as const,
     count: 2,
     keys: null,
+    withoutLeader: 0,
     shards: [low, high],
   };
   const one = segmentsOf(keyspace, sample(1, 0, 2, 4, HASHES / 2, 2, null), "keys");

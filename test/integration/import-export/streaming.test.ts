@@ -159,20 +159,6 @@ test("an export gives up on a scan that never advances, and closes one that is a
   await expect(exportedKeys()).rejects.toThrow("gone");
 });
 
-test("a legacy shard that 0.4.0 serves can neither keep keys nor resume a scan", async () => {
-  const node = await openNode();
-  await node.kv.openKeyspace("store", mapModule, null, { maxShards: 1 });
-  const { source, target, load, exportedKeys } = transfersOf(node);
-  const [open, place] = [source.open.bind(source), target.place.bind(target)];
-  source.open = async (...args) => ({ ...(await open(...args)), isSorted: false });
-  target.place = (keyspace, entries, { overwrite }) => place(keyspace, entries, { overwrite });
-  await load(numbered(1_000));
-  expect(await exportedKeys()).toHaveLength(1_000);
-  await expect(load(numbered(1, "other"))).rejects.toMatchObject({ code: "RESTORE_CONFLICT" });
-  interruptScans(source);
-  await expect(exportedKeys()).rejects.toMatchObject({ code: "NO_LEADER" });
-});
-
 test("an import updates a store's indexes, and stops at a taken term", async () => {
   const node = await openNode();
   const indexes = { age: ["age"], email: { fields: ["email"], unique: true } };

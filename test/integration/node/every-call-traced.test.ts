@@ -80,7 +80,7 @@ it("keyspaces and transactions", async () => {
     ...{ delayClose: "sends nothing", beforeClose: "sends nothing" },
     ...{ logWarning: "@internal", planCall: "@internal", hasKnownShards: "@internal" },
     ...{ afterShardLookup: "@internal", findFor: "@internal", traceWrite: "@internal" },
-    ...{ waitInBackground: "@internal", hasFeatureLevel: "@internal" },
+    ...{ waitInBackground: "@internal" },
   });
   const setup = "setup or metadata";
   const index = space.index("owner");

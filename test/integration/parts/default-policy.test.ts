@@ -1,12 +1,12 @@
 /** The default policy of parts and keyspaces, and its adoption by those of older releases. */
 import { expect, onTestFinished, test, vi } from "vitest";
-import { POLICY_KIND_LEVEL, withoutKind } from "../../../ts/base/policy.ts";
+import { withoutKind } from "../../../ts/base/policy.ts";
+import { DIRECTORY_NAME } from "../../../ts/cluster/directory/state.ts";
 import { connect, type RaftKVNode, SplitMergePolicy } from "../../../ts/index.ts";
 import type { LocalKeyspaces } from "../../../ts/node/keyspaces/local-keyspaces.ts";
 import { openCounters, openQueue } from "../../../ts/parts/index.ts";
 import { PART_MODULES } from "../../../ts/parts/modules.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
-import { keepLevelLow } from "../node/support/feature-level.ts";
 import { coreOf, lifecycleOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
@@ -40,19 +40,19 @@ test("parts and keyspaces without a policy are automatic, and can leave it and r
   expect(await isAutomatic(node, "c")).toBe(true);
 });
 
-test("the directory stores the kind once level 4 is enabled, and 0.4.0's readers never get it", async () => {
+test("the directory stores the kind, also reads the form without it, and views have only numbers", async () => {
   const [listen] = await freeAddresses(1);
-  keepLevelLow();
   const node = await openNode({ listen });
   const client = await connect({ seeds: [listen!], logger: null });
   onTestFinished(() => client.close());
   const policy = new SplitMergePolicy({ ...SplitMergePolicy.automatic, maxShards: 8 });
   await openCounters("before", { kv: client.kv, policy });
-  await coreOf(node).features.require(POLICY_KIND_LEVEL);
+  const withNumber = withoutKind(policy.fields());
+  const { id } = coreOf(node).group(DIRECTORY_NAME)!;
+  await coreOf(node).command(id, { type: "setPolicy", name: "before", policy: withNumber });
   await openCounters("after", { kv: client.kv, policy });
   const { directory } = coreOf(node).keyspaces as LocalKeyspaces;
   const stored = (name: string) => directory?.keyspaces.get(name)?.policy;
-  const withNumber = withoutKind(policy.fields());
   expect([stored("before"), stored("after")]).toEqual([withNumber, policy.fields()]);
   const views = await node.fleet.admin.keyspaces();
   expect(views.map((view) => view.policy)).toEqual([withNumber, withNumber]);

@@ -27,8 +27,6 @@ export interface TestJob {
 /** Runs the queue module on one value, as a shard would. */
 export class QueueHarness {
   now = START;
-  /** `false` while a member runs 0.4.0. */
-  renumbers = false;
   state: QueueState | undefined;
 
   add(data: unknown, options?: JobOptions): number {
@@ -36,7 +34,6 @@ export class QueueHarness {
       type: "add",
       jobs: [newJob(data, options)],
       isAgain: true,
-      renumbers: this.renumbers,
     }) as AddResult;
     return answer.numbers![0]!;
   }
@@ -55,7 +52,6 @@ export class QueueHarness {
       ends: NO_OUTCOMES,
       want: 0,
       lease: LEASE,
-      renumbers: this.renumbers,
       ...overrides,
     } as const;
     return this.send(command) as WorkResult;

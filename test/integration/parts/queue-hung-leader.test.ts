@@ -14,7 +14,6 @@ it("runs a job on a client after the leader's event loop has hung", async () => 
   const client = await newClient(seeds);
   const remote = await openQueue<string>("jobs", { kv: client.kv });
   const { store } = remote as unknown as { store: QueueStore };
-  await expect.poll(() => store.isUpgraded).toBe(true);
   using waits = vi.spyOn(Queries.prototype, "awaiting");
   const ran: string[] = [];
   remote.work(({ data }) => void ran.push(data));

@@ -10,7 +10,6 @@ import { NO_OUTCOMES, QueueHarness, type TestJob } from "./queue-harness.ts";
 
 function started(count: number) {
   const queue = new QueueHarness();
-  queue.renumbers = true;
   for (const data of range(0, count)) queue.add(data);
   const postpone = ({ job, token }: TestJob, delay: number) =>
     queue.work({ ends: { ...NO_OUTCOMES, back: [[job, token, false, delay]] } });
@@ -31,16 +30,6 @@ it("places returning jobs by due time, and returned ones where they were", () =>
   queue.send({ type: "retry", id: `${c.job}` });
   queue.add("last");
   expect(queue.take(9).map(({ data }) => data)).toEqual([4, 5, 3, 1, "after 1", 0, 2, "last"]);
-});
-
-it("keeps the numbers of jobs for an hour after a caller of 0.4.0 has added one", () => {
-  const { queue, postpone } = started(2);
-  queue.send({ type: "add", jobs: [], isAgain: true });
-  postpone(queue.take(1)[0]!, 0);
-  queue.now += 3_600_000;
-  const [again] = queue.take(1);
-  postpone(again!, 0);
-  expect([again, ...queue.take(2)].map((one) => one?.job)).toEqual([1, 2, 3]);
 });
 
 it("does not let a job that becomes due escape a drain", () => {
@@ -117,7 +106,6 @@ it("keeps the order of awaited transactions that commit while the inbox is liste
   const { kv } = await openNode(QUICK);
   const queue = await openQueue("jobs", { kv });
   const { store } = queue as unknown as { store: QueueStore };
-  await expect.poll(() => store.isUpgraded).toBe(true);
   // Only the other queue's handle polls.
   const other = await openQueue("other", { kv });
   const enqueue = (id: string) => {

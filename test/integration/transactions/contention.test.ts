@@ -211,19 +211,19 @@ it.each([
 });
 
 it.each([
-  { where: "one shard", name: "vault", leaders: "0.5.0" },
-  { where: "four shards", name: "bank", leaders: "0.5.0" },
-  { where: "four shards", name: "bank", leaders: "0.4.0" },
+  { where: "one shard", name: "vault", members: "listed" },
+  { where: "four shards", name: "bank", members: "listed" },
+  { where: "four shards", name: "bank", members: "unlisted" },
 ])(
-  "overdrafts on $where with leaders of $leaders are refused as if each transfer ran alone",
-  async ({ name, leaders }) => {
+  "overdrafts on $where with $members members are refused as if each transfer ran alone",
+  async ({ name, members }) => {
     const { node, kv } = await startBank(1);
-    // A leader of 0.4.0 ignores the field, and may be elected before the coordinator knows of it.
-    if (leaders === "0.4.0")
+    // A client of 0.5.0 omits the field while the fleet lists a member of 0.4.0 that is down.
+    if (members === "unlisted")
       intercept(node, (request, send) => send({ ...request, members: undefined } as never));
     const balances = KEYS.map(() => 5);
     for (const key of KEYS) await kv.command(name, key, { add: 5 });
-    const transfers = times(leaders === "0.4.0" ? 40 : 300, (at) => {
+    const transfers = times(members === "unlisted" ? 40 : 300, (at) => {
       const [from, amount] = [(at * at + 3 * at + (at >> 3)) % 10, 1 + ((at * 5) % 7)];
       const to = (from + 1 + (at % 9)) % 10;
       const isCovered = balances[from]! >= amount;

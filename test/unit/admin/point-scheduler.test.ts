@@ -81,10 +81,9 @@ class Cluster {
     await Promise.all([this.members.get(node)?.close(), pass(10)]);
   }
 
-  findings(facts: Partial<RestorePointFacts> = {}, featureLevel = 4) {
+  findings(facts: Partial<RestorePointFacts> = {}) {
     const ids = [...this.members.keys()];
-    const node = (id: number) =>
-      ({ id, name: `node-${id}`, supportsTransactions: true, featureLevel }) as FleetNode;
+    const node = (id: number) => ({ id, name: `node-${id}` }) as FleetNode;
     const nodes = new Map(ids.map((id) => [id, node(id)]));
     const report = (id: number) => this.report(this.members.get(id)?.destinationProblem);
     return restorePointFindings({
@@ -276,11 +275,10 @@ test("a member that does not see the writer's directory says so once", async () 
   expect(cluster.findings().warnings).toEqual([]);
 });
 
-test("the status names missing, different and unknown options, and older members", async () => {
+test("the status names missing, different and unknown options", async () => {
   const cluster = new Cluster(1, 2);
   const none = new Map();
   expect(cluster.findings({ reports: none }).view).toBeUndefined();
-  expect(cluster.findings({}, 3).warnings).toEqual([expect.stringContaining("are upgraded")]);
   await pass(10_000);
   expect(cluster.findings({ reports: none }).view?.state).toBe("off");
   expect(cluster.findings({ reports: none, isComplete: false }).view?.state).toBe("unknown");

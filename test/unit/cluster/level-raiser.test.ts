@@ -98,7 +98,7 @@ test("a rollback cancels the wait, and the next upgrade gets a whole day", async
 test("the previous release's level is enabled as soon as no member blocks it", async () => {
   const cluster = new Cluster(4, 3);
   await cluster.restart(1, 4);
-  expect(cluster.status).toBe("feature level 0, can roll back to 0.5.0; level 4 waits for n2");
+  expect(cluster.status).toBe("feature level 0, no rollback is possible; level 4 waits for n2");
   cluster.join(2, 4);
   cluster.raiser.update();
   await vi.advanceTimersByTimeAsync(0);

@@ -1,48 +1,39 @@
-/** When a node refuses members from before 0.4.0, and when it gives up starting beside them. */
+/** Whether a node starts in a cluster that still lists a member of 0.4.0. */
 import { expect, test } from "vitest";
-import { OutdatedMembers } from "../../../ts/cluster/membership/outdated-members.ts";
+import { checkOutdatedMembers } from "../../../ts/cluster/membership/outdated-members.ts";
 import type { NodeContext } from "../../../ts/cluster/node-context.ts";
 import { fromNativeError } from "../../../ts/replica/addon/errors.ts";
 
-/** `"returning"` has been upgraded, but is still listed with its old level. */
-type Peer = "upgraded" | "returning" | "down" | "old";
+/** The level with which the fleet lists a peer, and the release that answers at its address. */
+type Peer = `${2 | 3 | 4} ${"down" | "0.4.0" | "0.5.0" | "current"}`;
 
-function memberBeside(...peers: Peer[]) {
-  const nodes = ["upgraded", ...peers].map((address, id) => {
-    const featureLevel = address === "upgraded" ? 4 : 2;
-    return [id, { id, address, featureLevel, supportsTransactions: true }] as const;
+function startBeside(peers: readonly Peer[]): Promise<void> {
+  const nodes = ["4 self", ...peers].map((peer, id) => {
+    const [level, address] = peer.split(" ");
+    return [id, { id, address, featureLevel: Number(level), supportsTransactions: true }] as const;
   });
-  const refused: number[][] = [];
   const core = {
+    nodeId: 0,
     fleet: { nodes: new Map(nodes) },
     settings: { heartbeatInterval: 100 },
-    engine: { refuseOutdated: (ids: number[]) => refused.push(ids) },
     calls: {
-      async callAddress(peer: Peer) {
-        if (peer === "old") throw fromNativeError({ code: "MEMBER_TOO_OLD" });
-        if (peer === "down") throw fromNativeError({ code: "NOT_SENT" });
+      async callAddress(release: string) {
+        if (release === "0.4.0") throw fromNativeError({ code: "MEMBER_TOO_OLD" });
+        if (release === "down") throw fromNativeError({ code: "NOT_SENT" });
+        return { reply: release === "current" ? { lowestPeerLevel: 4 } : {} };
       },
     },
   };
-  return { core, refused, members: new OutdatedMembers(core as unknown as NodeContext) };
+  return checkOutdatedMembers(core as unknown as NodeContext);
 }
 
 test.each<[Peer[], string | undefined]>([
-  [["old", "old"], "CLUSTER_MISMATCH"],
-  [["old"], "CLUSTER_MISMATCH"],
-  [["upgraded", "old"], undefined],
-  [["returning", "old"], undefined],
-  [["returning", "down"], undefined],
+  [["4 0.5.0", "3 0.4.0"], "CLUSTER_MISMATCH"],
+  [["4 0.5.0", "3 down"], "CLUSTER_MISMATCH"],
+  [["4 0.5.0", "4 0.5.0"], undefined],
+  [["4 0.5.0", "2 down"], undefined],
+  [["3 current", "3 down"], undefined],
+  [["4 current", "3 0.4.0"], undefined],
 ])("a start beside %j fails with %s", async (peers, code) => {
-  const starting = memberBeside(...peers).members.check();
-  expect(await starting.catch((error) => error.code)).toBe(code);
-});
-
-test("the engine learns of each change of the outdated members, once", () => {
-  const { core, refused, members } = memberBeside("down", "upgraded");
-  members.update();
-  members.update();
-  core.fleet.nodes = new Map([...core.fleet.nodes].filter(([id]) => id !== 1));
-  members.update();
-  expect(refused).toEqual([[1], []]);
+  expect(await startBeside(peers).catch((error) => error.code)).toBe(code);
 });

@@ -25,7 +25,7 @@ export interface IdPage {
   readonly next: IdQuery | null;
 }
 
-/** A cluster's idempotency keys. Use it only if the cluster's description has `servesIds`. */
+/** A cluster's idempotency keys. */
 export interface IdStore {
   list(keyspace: Registration, query: IdQuery): Promise<IdPage>;
   /** Adds the IDs that are unknown, and forgets those without a reply. Idempotent. */

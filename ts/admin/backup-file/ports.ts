@@ -60,13 +60,13 @@ export interface ClusterDescription {
   /** Its keyspaces, and then its consensus groups; see `group-names.ts`. */
   readonly keyspaces: readonly SourceKeyspace[];
   readonly omitted?: readonly Omission[];
-  /** Set if the source's `ids` can be used, which takes members that are newer than 0.4.0. */
+  /** Tells a CLI that no member runs 0.4.0. That of 0.5.0 saves idempotency keys only then. */
   readonly servesIds?: true;
   /** Whether transactions are enabled, so ranges must come from a cut. */
   readonly needsCut: boolean;
 }
 
-/** An open scan of a range, as of one index of its shard's log. */
+/** An open scan of a range in hash order, as of one index of its shard's log. */
 export interface OpenedRange {
   /** The scan ID. */
   readonly reading: string;
@@ -84,8 +84,6 @@ export interface OpenedRange {
    * its split has stale copies of their keys.
    */
   readonly overlaps?: boolean;
-  /** Whether entries come in hash order. Not set for a legacy shard that 0.4.0 serves. */
-  readonly isSorted?: boolean;
   /** Set if a `ChangeBase` was given: the name of this cut for later ones. `keys` is then exact. */
   readonly mark?: number;
   /** Set if the scan has only the changes since that base. A deleted key is a tombstone. */
@@ -187,11 +185,11 @@ export interface TargetKeyspace extends Registration {
   readonly needsCheck: boolean;
   /** Its keys depend on each other, so its module must know when they are being written. */
   readonly needsMarks?: boolean;
-  /** The CLI of 0.4.0 calls `hold` and `release` only if this is set. */
+  /** The CLI of 0.5.0 refuses a node that does not set this. */
   readonly canHold: true;
-  /** The built-in part that it belongs to. A node of 0.4.0 does not say. */
+  /** The built-in part that it belongs to. */
   readonly kind?: string | undefined;
-  /** The cluster's time, by which entries expire. A node of 0.4.0 does not say. */
+  /** The cluster's time, by which entries expire. */
   readonly now?: number;
   /** The unique indexes that writes are checked against. */
   readonly uniqueIndexes?: readonly IndexDefinition[];
@@ -210,11 +208,7 @@ export type RestoreStep = "start" | "replace" | "finish";
 export interface RestoreTarget {
   /** Reads its current keys. */
   readonly source: BackupSource;
-  /**
-   * Fails where `begin` would, and returns the keyspaces that exist. Changes nothing.
-   *
-   * @throws `UPGRADE_REQUIRED` if a member runs 0.4.0, which knows neither `exact` nor `isCopy`.
-   */
+  /** Fails where `begin` would, and returns the keyspaces that exist. Changes nothing. */
   inspect(keyspaces: readonly WantedKeyspace[]): Promise<readonly TargetKeyspace[]>;
   /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
   begin(keyspaces: readonly WantedKeyspace[]): Promise<readonly TargetKeyspace[]>;
@@ -230,7 +224,7 @@ export interface RestoreTarget {
   swap(keyspace: Registration, entries: Uint8Array): Promise<void>;
   /**
    * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
-   * value is skipped instead of being a conflict. A legacy shard under 0.4.0 ignores that.
+   * value is skipped instead of being a conflict.
    */
   place(keyspace: Registration, entries: Uint8Array, rule: ConflictRule): Promise<PlacedEntries>;
 }

@@ -6,7 +6,6 @@
 import { keyIdentity, Reader, readKey } from "../../base/codec/index.ts";
 import type { Key } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
-import { RaftKVError } from "../../base/errors.ts";
 import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
 import { type EntryImage, readEntry } from "../../shard/protocol/entry-codec.ts";
 import {
@@ -101,16 +100,9 @@ export class IdRestore {
     this.options = options;
   }
 
-  /** Changes nothing. @throws `UPGRADE_REQUIRED` */
-  async plan({ servesIds, keyspaces }: ClusterDescription): Promise<void> {
+  /** Changes nothing. */
+  async plan({ keyspaces }: ClusterDescription): Promise<void> {
     const { pairs, target, affected } = this;
-    if (servesIds !== true) {
-      // A cluster with a member of 0.4.0 stores IDs without their keys or versions.
-      if (pairs.every(({ sides }) => sides.saved.ids === undefined)) return;
-      const message =
-        "the backup's idempotency keys cannot be restored while some nodes run an older raft-kv. Upgrade them first";
-      throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
-    }
     for (const { sides, into } of pairs) {
       // Backups of 0.4.0 have no positions, and may lack the IDs of transactions that they hold.
       const { ranges } = sides.saved;

@@ -73,12 +73,6 @@ export function wantedFor(saved: BackupKeyspace, { as }: RestoreOptions): Wanted
   return as === undefined ? described : { ...described, name: as, isCopy: true };
 }
 
-/** The refusal of the options that nodes of 0.4.0 lack. */
-export function needsUpgrade(nodes: readonly string[]): RaftKVError {
-  const message = `exact restores, prefixes, copies and dry runs are unavailable while these nodes run an older raft-kv: ${nodes.join(", ")}. Upgrade them first`;
-  return new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
-}
-
 function refusal(message: string, keyspace?: string): RaftKVError {
   return new RaftKVError("INVALID_ARGUMENT", message, { keyspace, outcome: "not applied" });
 }

@@ -59,8 +59,8 @@ export async function restoreOpened(
     const cluster = await target.source.describe();
     const pairs = saved.map((keyspace) => {
       const into = registered.find(({ name }) => name === (options.as ?? keyspace.name));
-      // A queue's newer keys would contradict the saved ones. With a member of 0.4.0, a mark discards them.
-      const isWhole = options.overwrite && into?.needsMarks && cluster.servesIds;
+      // A queue's newer keys would contradict the saved ones.
+      const isWhole = options.overwrite && into?.needsMarks;
       const own = isWhole ? { ...options, exact: true } : options;
       const sides = new KeyspaceSides(backup, keyspace, target.source, own, into?.now);
       return { sides, into };
@@ -119,7 +119,6 @@ async function prepare(
 ): Promise<{ wanted: readonly WantedKeyspace[]; registered: readonly TargetKeyspace[] }> {
   const { exact, prefix, as, dryRun } = options;
   const withoutIndexes = (it: WantedKeyspace) => ({ ...it, indexes: undefined });
-  // Nodes of 0.4.0 can restore only without these options.
   const isPlain = !exact && !dryRun && prefix === undefined && as === undefined;
   const existing = isPlain ? [] : await target.inspect(all);
   // Backups from before 0.3.0 do not name their parts.

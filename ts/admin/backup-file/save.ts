@@ -50,7 +50,7 @@ async function save(
   const cluster = await source.describe();
   const keyspaces = selectToSave(cluster, options.keyspaces);
   const lost = await lostShards(keyspaces, earlier, options);
-  const ids = cluster.servesIds && source.ids;
+  const { ids } = source;
   const writer = await BackupWriter.create(location, signal);
   try {
     const isSaved = await withCut(source, { cluster, keyspaces, lost, signal }, async (pinned) => {

@@ -25,24 +25,23 @@ export async function* scanEntries(
   const position = new Position();
   for (let failures = 0; position.hash < HASH_END;) {
     const range = await source.open(keyspace, position.hash, true);
-    let [hasYielded, isComplete] = [false, false];
+    let isComplete = false;
     try {
       const end = range.overlaps ? await ownedEnd(source, keyspace, range) : range.end;
       for await (const chunk of fetchChunks(source, range, () => undefined, signal)) {
         const entries: EntryImage[] = [];
         for (const reader = new Reader(chunk.entries); reader.at < chunk.entries.length;) {
           const entry = readEntry(reader);
-          if (entry.hash < end && position.isNew(entry, range)) entries.push(entry);
+          if (entry.hash < end && position.isNew(entry)) entries.push(entry);
         }
         if (entries.length === 0) continue;
-        [hasYielded, failures] = [true, 0];
+        failures = 0;
         yield { entries, done: position.hash / HASH_END };
       }
       position.moveTo(end);
       [isComplete, failures] = [true, 0];
     } catch (error) {
-      const canResume = range.isSorted === true || !hasYielded;
-      if (++failures >= BACKUP_ATTEMPTS || !canResume || !isRetryable(error)) throw error;
+      if (++failures >= BACKUP_ATTEMPTS || !isRetryable(error)) throw error;
       await sleep(BACKUP_OWNER_POLL_MS);
     } finally {
       if (!isComplete) await source.close(range.reading).catch(() => undefined);
@@ -61,9 +60,8 @@ class Position {
   }
 
   /** Records an entry of a range, and returns whether it is yet to be yielded. */
-  isNew({ hash, identity }: EntryImage, { isSorted }: OpenedRange): boolean {
+  isNew({ hash, identity }: EntryImage): boolean {
     if (this.seen.has(identity)) return false;
-    if (isSorted !== true) return true;
     this.moveTo(hash);
     this.seen.add(identity);
     return true;

@@ -5,7 +5,6 @@ import { checkOverrides, pickOverrides } from "../../base/group-overrides.ts";
 import { HASH_END } from "../../base/limits.ts";
 import { AUTOMATIC_POLICY } from "../../base/policy.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
-import { nodesBlocking } from "../../cluster/placement/feature-level.ts";
 import {
   type FleetGroup,
   isApplicationGroup,
@@ -22,16 +21,6 @@ import type {
 import type { Omission } from "../backup-file/types.ts";
 import type { AdminPorts } from "../ports.ts";
 
-/** The feature level whose leaders read and write groups and idempotency keys for a backup. */
-export const COMPLETE_BACKUPS_LEVEL = 4;
-
-/** The names of the members that run 0.4.0. */
-export function olderNodes(ports: AdminPorts): string[] {
-  return nodesBlocking(ports.fleet().nodes.values(), COMPLETE_BACKUPS_LEVEL).map(
-    ({ name }) => name,
-  );
-}
-
 /** Brings the local copy of the fleet up to date, with a command that changes nothing. */
 export function syncFleet(ports: AdminPorts): Promise<void> {
   return ports.fleetCommand({ type: "confirmTargets", targets: [] });
@@ -44,7 +33,6 @@ export function describeGroups(ports: AdminPorts): {
 } {
   const groups: SourceKeyspace[] = [];
   const omitted: Omission[] = [];
-  const isUpgrading = olderNodes(ports).length > 0;
   const all = ports.fleet().groups.values().filter(isCurrent);
   for (const group of all.sort((a, b) => (a.name < b.name ? -1 : 1))) {
     const { id: number, replicas } = group;
@@ -52,8 +40,6 @@ export function describeGroups(ports: AdminPorts): {
     const shards = [{ name: group.name, start: 0, end: HASH_END }];
     if (!isNativeGroup(group))
       omitted.push({ name, reason: "raft-kv 0.1.0 added it. Query and save its state yourself" });
-    else if (isUpgrading)
-      omitted.push({ name, reason: "some nodes run an older raft-kv. Finish the upgrade" });
     else groups.push({ name, number, policy: {}, replicas, ...pickOverrides(group), shards });
   }
   return { groups, omitted };
@@ -80,7 +66,7 @@ export function groupAsKeyspace(
 /**
  * Checks that groups can be restored, and returns those that exist. Changes nothing.
  *
- * @throws `MODULE_NOT_BOUND`, `UPGRADE_REQUIRED`, `RESTORE_CONFLICT`
+ * @throws `MODULE_NOT_BOUND`, `RESTORE_CONFLICT`
  */
 export async function inspectGroups(
   ports: AdminPorts,
@@ -88,11 +74,6 @@ export async function inspectGroups(
 ): Promise<TargetKeyspace[]> {
   if (wanted.length === 0) return [];
   await syncFleet(ports);
-  const older = olderNodes(ports);
-  if (older.length > 0) {
-    const message = `consensus groups cannot be restored while these nodes run an older raft-kv: ${older.join(", ")}. Upgrade them, or restore only the keyspaces`;
-    throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
-  }
   return wanted.flatMap((saved) => {
     const { name } = saved;
     const details = { group: groupOf(name), outcome: "not applied" } as const;

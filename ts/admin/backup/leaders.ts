@@ -44,8 +44,9 @@ export function toOpenedRange(
   const number = isGroup
     ? group.id
     : ports.directory().keyspaces.get(`${keyspaceOfShardName(shard)}`)?.number;
-  const position = version !== undefined &&
-    number !== undefined && { position: { history: historyOf(ports, { number }), version } };
+  const position = number !== undefined && {
+    position: { history: historyOf(ports, { number }), version },
+  };
   return {
     ...range,
     reading: `${node}:${scan.reading}`,

@@ -50,10 +50,10 @@ export interface OpenedScan extends Pick<OpenedRange, "mark" | "delta"> {
   readonly index: number;
   /** Upper bound on the number of keys. */
   readonly keys: number;
-  /** Entries come in hash order. An export by 0.4.0 resumes only if this is set. */
+  /** Entries come in hash order. An export by 0.5.0 resumes only if this is set. */
   readonly isSorted: true;
-  /** The shard's change counter. 0.4.0 does not send it. */
-  readonly changes?: number;
+  /** The shard's change counter. */
+  readonly changes: number;
   /** Unix time in milliseconds. */
   readonly at: number;
 }
@@ -147,8 +147,7 @@ export class BackupScans {
   /** See `BackupSource.next`. @throws `NO_LEADER` if the scan has ended */
   async next(node: number, reading: number, pieces: number): Promise<ChunkBatch | null> {
     if (node === this.node) return this.nextLocal(reading, pieces);
-    // 0.4.0 sends a large chunk only with `acceptsLarge`.
-    const message = { type: CALL.next, reading, pieces, acceptsLarge: true };
+    const message = { type: CALL.next, reading, pieces };
     const reply = (await this.callPeer(node, message)) as NextReply;
     if (reply === null || !("spooled" in reply)) return reply;
     return decodeMessage(await this.spool.download(reply.spooled)) as ChunkBatch;

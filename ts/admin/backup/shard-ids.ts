@@ -10,7 +10,6 @@ import type { Host } from "../../replica/host/host.ts";
 import { ID_NAME_BYTES } from "../../shard/commands/idempotency.ts";
 import { readLong, readSized } from "../../shard/format/fields.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
-import { ID_SEGMENTS_LEVEL } from "../../shard/leader/write/shard-ids.ts";
 import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { BackupScans } from "./scans.ts";
@@ -40,7 +39,6 @@ interface ShardIdCallsContext {
   readonly calls: NodeRpc;
   readonly engine: NativeEngine;
   readonly backupScans: BackupScans;
-  readonly features: { require(level: number): Promise<void> };
 }
 
 /** Serves both operations for a backup or restore on any node. Both throw `NO_LEADER`. */
@@ -93,8 +91,7 @@ export class ShardIdCalls {
   }
 
   private async writeLocally(group: number, ids: readonly CommandId[]): Promise<HashRange> {
-    const { host, features } = this.context;
-    await features.require(ID_SEGMENTS_LEVEL);
+    const { host } = this.context;
     await this.confirmLeadership(group);
     const replica = host.replica(group);
     const shard = nativeShardOf(replica?.machine);

@@ -21,7 +21,7 @@ import { findKeyspace, findRegistered } from "../lookup.ts";
 import { keyspaceViews } from "../overview.ts";
 import type { AdminPorts } from "../ports.ts";
 import { CutCoordinator } from "./cut-coordinator.ts";
-import { describeGroups, olderNodes, syncFleet } from "./groups.ts";
+import { describeGroups, syncFleet } from "./groups.ts";
 import { ClusterIdStore } from "./id-store.ts";
 import { leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
 
@@ -55,7 +55,7 @@ export class ClusterSource implements BackupSource {
       keyspaces: [...own, ...groups],
       needsCut,
       ...(omitted.length > 0 && { omitted }),
-      ...(olderNodes(ports).length === 0 && { servesIds: true }),
+      servesIds: true,
     };
   }
 

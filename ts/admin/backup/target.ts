@@ -16,7 +16,6 @@ import { emptyReport } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
-import { nodesBlocking } from "../../cluster/placement/feature-level.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
 import { describeKey } from "../../shard/module/describe.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
@@ -36,7 +35,6 @@ import type {
   TargetKeyspace,
   WantedKeyspace,
 } from "../backup-file/ports.ts";
-import { needsUpgrade } from "../backup-file/restore-scope.ts";
 import { findKeyspace, findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { addGroups, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
@@ -44,9 +42,6 @@ import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
 const KEY_COUNT_TIMEOUT_MS = 1_000;
-
-/** The feature level from which leaders delete keys for a restore, and preview that. */
-const EXACT_RESTORE_LEVEL = 4;
 
 const HOSTED_STORE = { builtIn: { kind: "store", version: 1 }, isHosted: true } as const;
 
@@ -82,8 +77,6 @@ export class ClusterTarget implements RestoreTarget {
   async inspect(wanted: readonly WantedKeyspace[]): Promise<TargetKeyspace[]> {
     const { ports } = this;
     const keyspaces = await this.withModules(wanted);
-    const older = nodesBlocking(ports.fleet().nodes.values(), EXACT_RESTORE_LEVEL);
-    if (older.length > 0) throw needsUpgrade(older.map(({ name }) => name));
     const existing = keyspaces.filter(
       ({ name }) => ports.directory().keyspaces.get(name)?.shards.length,
     );

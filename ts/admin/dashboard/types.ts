@@ -141,7 +141,7 @@ export interface ShardSummary {
   readonly load: number | null;
   /** Usage relative to the policy's thresholds. Above 1, the shard is due to split. */
   readonly filled: number | null;
-  /** Its stored bytes. 0.4.0 omits them. */
+  /** Its stored bytes. */
   readonly bytes?: number | undefined;
   /** Only under the automatic policy, once the leader has reported. */
   readonly stored?: StoredBytes | undefined;
@@ -174,8 +174,8 @@ export interface KeyspaceSummary {
   readonly keys: number | null;
   /** The stored bytes, if every shard's leader has reported them. */
   readonly bytes?: number | undefined;
-  /** Shards that lack a leader or a quorum. 0.4.0 omits this. */
-  readonly withoutLeader?: number;
+  /** Shards that lack a leader or a quorum. */
+  readonly withoutLeader: number;
   readonly shards: readonly ShardSummary[];
 }
 
@@ -201,10 +201,10 @@ export interface NodeState {
   readonly warnings: readonly string[];
   /** As in `status`. The view lists them among its events. */
   readonly decisions?: readonly { readonly at: string; readonly text: string }[];
-  /** As in `status`. 0.4.0 omits them. */
-  readonly transfers?: readonly TransferView[];
-  readonly snapshots?: readonly SnapshotView[];
-  readonly busyShards?: readonly Readonly<Record<"keyspace" | "shard" | "reason", string>>[];
+  /** As in `status`. */
+  readonly transfers: readonly TransferView[];
+  readonly snapshots: readonly SnapshotView[];
+  readonly busyShards: readonly Readonly<Record<"keyspace" | "shard" | "reason", string>>[];
   readonly nodes: readonly NodeSummary[];
   /** The serving node's memory and disk bytes and cache hit ratio. */
   readonly storage: {
@@ -225,8 +225,8 @@ export interface NodeState {
   /** The interval over which load is measured, in milliseconds. */
   readonly loadInterval: number;
   readonly queues: readonly QueueSummary[];
-  /** The declared indexes of the listed keyspaces. 0.4.0 omits them. */
-  readonly indexes?: readonly IndexView[];
+  /** The declared indexes of the listed keyspaces. */
+  readonly indexes: readonly IndexView[];
   readonly clients: ClientsView;
   /** Omitted if there are none. */
   readonly schedules?: SchedulesView;

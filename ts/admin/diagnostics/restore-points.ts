@@ -1,10 +1,5 @@
 /** The status of continuous restore points, from the fleet's record and the members' options. */
-import { nodesBlocking } from "../../cluster/placement/feature-level.ts";
-import {
-  type PointFailure,
-  RESTORE_POINTS_LEVEL,
-  type RestorePointsRecord,
-} from "../../cluster/placement/restore-points.ts";
+import type { PointFailure, RestorePointsRecord } from "../../cluster/placement/restore-points.ts";
 import { type FleetState, heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import { ABANDON_ADVICE } from "../backup-file/common.ts";
@@ -100,10 +95,7 @@ function setupWarnings({ fleet, reports, isComplete }: RestorePointFacts): strin
   const warnings = [...reports].flatMap(([name, { problem }]) =>
     problem === undefined ? [] : [`${name} ${problem}`],
   );
-  const older = nodesBlocking(fleet.nodes.values(), RESTORE_POINTS_LEVEL).map(({ name }) => name);
-  if (older.length > 0) {
-    warnings.push(`restore points begin once these nodes are upgraded: ${older.join(", ")}`);
-  } else if (isComplete && reports.size === 1 && fleet.nodes.size > 1) {
+  if (isComplete && reports.size === 1 && fleet.nodes.size > 1) {
     const [name] = reports.keys();
     warnings.push(`only ${name} has the backup option, so restore points stop while it is down`);
   }

@@ -1,5 +1,5 @@
 /**
- * Backup and restore routes, private to the CLI of this release and of 0.4.0. The CLI owns the
+ * Backup and restore routes, private to the CLI of this release and of 0.5.0. The CLI owns the
  * files, and the node reads or writes a bounded amount of entries per request. A restore sends them
  * as base64 in JSON. A backup gets them in binary, since base64 would dominate its event-loop time.
  */
@@ -22,7 +22,7 @@ import type {
 } from "../backup-file/ports.ts";
 import { invalidInput } from "../input.ts";
 import type { Json } from "../types.ts";
-import type { AdminResponse, Route } from "./route.ts";
+import type { Route } from "./route.ts";
 
 /** Body size of an admin request that uploads a backup piece. */
 const RESTORE_BODY_BYTES_MAX = 32 * 1024 * 1024;
@@ -39,8 +39,9 @@ export function backupRoutes(
     body.upload === undefined ? bytes(body, "entries") : spool().take(text(body, "upload"));
   return [
     post("/v1/backup/describe", async (body) => {
+      // Every CLI from 0.5.0 on sends this.
+      if (body.withGroups === undefined) throw outdatedError("this CLI");
       const cluster = await source().describe();
-      // The CLI of 0.4.0 would save groups under file names that it then refuses.
       const keyspaces = cluster.keyspaces.filter(
         ({ name }) => body.withGroups === true || !isSavedGroup(name),
       );
@@ -69,7 +70,9 @@ export function backupRoutes(
       await source().cuts.release(cutHandle(body));
       return {};
     }),
-    route("/v1/backup/next", ({ body }) => next(source(), body)),
+    route("/v1/backup/next", async ({ body }) => ({
+      value: await source().next(text(body, "reading"), number(body, "pieces")),
+    })),
     post("/v1/backup/close", async (body) => {
       await source().close(text(body, "reading"));
       return {};
@@ -113,12 +116,6 @@ export function backupRoutes(
       return {};
     }),
   ];
-}
-
-async function next(source: BackupSource, body: Body): Promise<AdminResponse> {
-  const reading = text(body, "reading");
-  if (body.pieces === undefined) throw outdatedError("this CLI");
-  return { value: await source.next(reading, number(body, "pieces")) };
 }
 
 function route(path: string, answer: Route["answer"]): Route {

@@ -95,7 +95,6 @@ export async function importRecords(
     const rule = { overwrite, keepExisting: !overwrite };
     const reply = await target.place(await registration, entries, rule);
     const { placed, equal, differing, kept = 0, example } = reply;
-    if (differing > 0 && !overwrite) throw cannotKeep(keyspace.name, example);
     counts.created += placed - differing;
     counts.overwritten += differing;
     counts.unchanged += equal;
@@ -207,11 +206,4 @@ function checkLargeValue(value: unknown, bytes: number, isStore: boolean): void 
 function sharesKey(chunk: ImportChunk, earlier: ImportChunk): boolean {
   for (const key of chunk.keys) if (earlier.keys.has(key)) return true;
   return false;
-}
-
-function cannotKeep(keyspace: string, key: string): RaftKVError {
-  const message =
-    `the key ${key} of keyspace ${keyspace} exists with another value. A node that runs 0.4.0 ` +
-    "cannot skip such keys in a legacy keyspace: finish the upgrade, or use --overwrite";
-  return new RaftKVError("RESTORE_CONFLICT", message, { keyspace, outcome: "unknown" });
 }

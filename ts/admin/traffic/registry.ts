@@ -2,7 +2,6 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
 import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
-import { outdatedError } from "../../cluster/placement/feature-level.ts";
 import type { ClientProcess, ClientView } from "../types.ts";
 import { addCounts, type CallCounts, parseCount, parseCounts } from "./counts.ts";
 
@@ -59,23 +58,13 @@ export class ClientRegistry {
   /** The last report of each client. It outlasts the connection, since a retry may follow. */
   private readonly sequences = new Map<number, number>();
 
-  /** The clients that were refused. One of 0.3.0 shows the reason only if its probe fails too. */
-  private readonly outdated = new Map<number, true>();
-
   constructor(calls: Pick<NodeRpc, "handle" | "onClientGone">) {
     calls.handle(REPORT_CALL, (report, { node }) => this.take(node, report), { fromClients: true });
     calls.onClientGone((client) => this.connected.delete(client));
   }
 
-  /** @throws `CLUSTER_MISMATCH` if the client is known to run a release before 0.4.0 */
-  checkRelease(client: number): void {
-    if (this.outdated.has(client)) throw outdatedError("this process");
-  }
-
-  /** Notes that a client is connected. Those before 0.4.0 describe no process, and are refused. */
+  /** Notes that a client is connected. */
   heard(client: number, process: unknown): void {
-    if (process === undefined) setNewest(this.outdated, client, true);
-    this.checkRelease(client);
     const heardAt = performance.now();
     setNewest(this.connected, client, { process: parseProcess(process), heardAt });
     for (const [oldest, entry] of this.connected) {

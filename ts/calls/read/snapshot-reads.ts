@@ -5,7 +5,7 @@ import { ANSWER_BYTES } from "../../base/limits.ts";
 import type { Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 
-/** The RPCs of snapshots. All are open to clients, and need feature level 4. */
+/** The RPCs of snapshots. All are open to clients. */
 export const SNAPSHOT_CALL = {
   open: "snapshot.open",
   read: "snapshot.read",

@@ -44,8 +44,6 @@ export interface BackgroundWait<Answer>
   validFor?(answer: Answer): number;
 }
 
-/** The feature level from which leaders keep the subscriptions of background waits. */
-export const BACKGROUND_WAIT_LEVEL = 4;
 /**
  * Consecutive keyspaces poll this far apart, so a tenth of them poll together. Their groups then
  * share heartbeats and the updates of the list of quiescent groups.
@@ -205,7 +203,6 @@ export class ChangeNotifications {
     this.behind.add(node);
     await pause(delay, undefined, true);
     this.behind.delete(node);
-    // Nodes of 0.4.0 ignore `hasMissed`, but need the other fields.
     const message = { type: CHANGED_CALL, keyspace: "", hashes: [], hasMissed: true };
     try {
       await this.calls.call(node, message, WAIT_INTERVAL_MS);

@@ -48,8 +48,6 @@ export interface Committer {
     limit: TimeLimit,
     reservation: Reservation,
   ): Promise<AttemptFailure | null>;
-  /** Whether all leaders can refuse single transactions of a batch. */
-  readonly canRefuseMembers: boolean;
 }
 
 /**
@@ -190,12 +188,10 @@ export class BatchCommit implements Commit {
   private readonly parts = new Map<PlannedKey, Part<BatchMember>[]>();
   private readonly tickets = new Set<Ticket>();
   private readonly refusals: BatchRefusals<BatchMember>;
-  private listsMembers: boolean;
 
   /** `expected` is given for the rounds that follow a refusal. */
   constructor(expected?: Expected<BatchMember>) {
     this.refusals = new BatchRefusals(this.members, this.parts, expected);
-    this.listsMembers = expected !== undefined;
   }
 
   get keys(): readonly PlannedKey[] {
@@ -255,7 +251,7 @@ export class BatchCommit implements Commit {
   }
 
   membersOf(requests: readonly (readonly PlannedKey[])[]): MemberPlan[][] | undefined {
-    return this.isShared && this.listsMembers ? this.refusals.membersOf(requests) : undefined;
+    return this.isShared ? this.refusals.membersOf(requests) : undefined;
   }
 
   expectedDuplicates(): number[] | undefined {
@@ -291,9 +287,7 @@ export class BatchCommit implements Commit {
 
   /** Commits the batch, prepared for the refusals that are forecast, and settles all members. */
   async run(committer: Committer, limit: TimeLimit, reservation?: Reservation): Promise<void> {
-    this.listsMembers ||= committer.canRefuseMembers;
-    if (!this.isShared || !this.listsMembers || !reservation?.isHeld)
-      return this.attempt(committer, limit, reservation);
+    if (!this.isShared || !reservation?.isHeld) return this.attempt(committer, limit, reservation);
     const forecast = committer.forecast.groupsFor(this.keys);
     if (forecast.size === 0) {
       const { hotKeys, members } = this;

@@ -216,7 +216,7 @@ class Link {
     }
   }
 
-  /** A leader of 0.4.0 ignores inquiries, so its replies count as lost once they are late. */
+  /** Asks about the requests that are late, and gives up on those that stay unconfirmed. */
   private inquire(now: number): void {
     // After a stall of either side, the peer gets the chance to answer first.
     const hasStalled = now - this.inquiredAt > INQUIRY_MS;

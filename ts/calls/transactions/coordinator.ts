@@ -32,9 +32,6 @@ import { ReservedBatches } from "./reserved-batches.ts";
 import type { TransactionRouter } from "./router.ts";
 import type { TimeLimit } from "./time-limit.ts";
 
-/** The feature level from which a leader can refuse single transactions of a batch. */
-export const MEMBER_REFUSALS_LEVEL = 4;
-
 /** The coordinator's dependencies on its node. */
 export interface CoordinatorContext {
   readonly engine: NativeEngine;
@@ -42,8 +39,6 @@ export interface CoordinatorContext {
   readonly router: TransactionRouter;
   /** The known reason why a keyspace cannot be served. */
   absence(keyspace: number): RaftKVError | undefined;
-  /** False while the cluster has members of 0.4.0, which fail a batch as a whole. */
-  canRefuseMembers(): boolean;
   /** Reports that this node's routes may be stale. */
   missed(): void;
   /** @throws `CLOSED` once the node is being closed */
@@ -55,12 +50,6 @@ interface ShardKeys {
   readonly group: number;
   readonly keys: PlannedKey[];
 }
-
-/**
- * Follows the operations of a request with `members`. It cannot be decoded, so a leader of 0.4.0,
- * which would ignore that field and run all operations, rejects the request.
- */
-const GUARD: Operation = [true, new Uint8Array(0)];
 
 /** Runs attempts. Its death leaves only intents to recover, and reservations that expire. */
 export class Coordinator implements Committer {
@@ -81,10 +70,6 @@ export class Coordinator implements Committer {
 
   get metrics(): TransactionMetrics {
     return this.router.metrics;
-  }
-
-  get canRefuseMembers(): boolean {
-    return this.context.canRefuseMembers();
   }
 
   /** Waits for this node's earlier commands on the keys, to keep the call order. */
@@ -523,13 +508,8 @@ function contentOf(
   members: readonly MemberPlan[] | undefined,
 ): Pick<KeyedRequest, "keys" | "members" | "duplicates"> {
   if (members === undefined) return { keys: plansOf(keys) };
-  const last = keys.at(-1) as PlannedKey;
   const duplicates = commit.expectedDuplicates?.();
-  return {
-    keys: [...plansOf(keys.slice(0, -1)), last.toPlan([...last.operations, GUARD])],
-    members,
-    ...(duplicates && { duplicates }),
-  };
+  return { keys: plansOf(keys), members, ...(duplicates && { duplicates }) };
 }
 
 function targetOf([key]: readonly PlannedKey[]): CallTarget {

@@ -12,7 +12,7 @@ export interface KeyedEntry {
   readonly bytes: Uint8Array;
 }
 
-/** Retries until its time limit. Transactions and feature level 4 must be enabled. */
+/** Retries until its time limit. Transactions must be enabled. */
 export async function commitEntries(
   coordinator: Coordinator,
   keyspace: Pick<PlannedKeyspace, "name" | "number">,

@@ -65,21 +65,21 @@ export interface SetKeyspaceOptions {
     Partial<Pick<KeyspaceSettings, "replicas" | "ordered" | "hold" | "keepsPolicy" | "decisions">>;
 }
 
-/** Adds the indexes that a keyspace lacks, all or none. Needs feature level 4. */
+/** Adds the indexes that a keyspace lacks, all or none. */
 export interface AddIndexes {
   readonly type: "addIndexes";
   readonly name: string;
   readonly indexes: readonly IndexDefinition[];
 }
 
-/** Removes an index, if the keyspace still has it. Needs feature level 4. */
+/** Removes an index, if the keyspace still has it. */
 export interface DropIndex {
   readonly type: "dropIndex";
   readonly name: string;
   readonly number: number;
 }
 
-/** Ends a stage of a unique index, if the index is in it. Needs feature level 4. */
+/** Ends a stage of a unique index, if the index is in it. */
 export interface EndIndexStage {
   readonly type: "endIndexStage";
   readonly name: string;
@@ -114,7 +114,7 @@ export interface MergeShard extends WorkflowLease {
   readonly shard: string;
 }
 
-/** Starts the migration of one shard, whatever else runs. Needs feature level 4. */
+/** Starts the migration of one shard, whatever else runs. */
 export interface ConvertShard extends WorkflowLease {
   readonly type: "convert";
   readonly shard: string;

@@ -178,7 +178,7 @@ function setPolicy(state: DirectoryState, { name, policy }: SetPolicy): Outcome 
   return [{ ok: true }, withKeyspace(state, { ...entry, policy: storedPolicy(policy) })];
 }
 
-/** Keeps the command's form, because a replica that runs 0.4.0 does. */
+/** Keeps the command's form, so that logs replay as in 0.4.0 and 0.5.0. */
 function storedPolicy(policy: SplitMergePolicyFields): SplitMergePolicyFields {
   const fields = SplitMergePolicy.from(policy).fields();
   return policy.kind === undefined ? withoutKind(fields) : fields;

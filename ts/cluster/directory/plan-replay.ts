@@ -1,7 +1,7 @@
 /**
  * The `plan` command, with which releases up to 0.4.0 chose transfers while applying the log.
  *
- * It is frozen, including its use of `loadRatio`: stored logs and members that run 0.4.0 must get
+ * It is frozen, including its use of `loadRatio`: stored logs must replay to
  * the same result. Today's rules are in `cluster/planner/`.
  */
 import { MIGRATION_RETRY_MS, TRANSFERS_AT_ONCE } from "../../base/limits.ts";

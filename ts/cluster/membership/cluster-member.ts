@@ -19,12 +19,7 @@ import {
   validateJoinRequest,
 } from "../placement/admission.ts";
 import type { JoiningNode } from "../placement/commands.ts";
-import {
-  BASE_LEVEL_FLAGS,
-  FEATURE_LEVEL,
-  isOutdated,
-  outdatedError,
-} from "../placement/feature-level.ts";
+import { BASE_LEVEL_FLAGS, FEATURE_LEVEL, PREVIOUS_RELEASE } from "../placement/feature-level.ts";
 import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../placement/state.ts";
 import { AddressBook, type Addresses } from "./address-book.ts";
 import { rejoinTimeoutError, retryUntilRejoined } from "./announce-modules.ts";
@@ -43,7 +38,7 @@ import {
 } from "./joining.ts";
 import { Departure } from "./leaving.ts";
 import { LevelRaiser } from "./level-raiser.ts";
-import { OutdatedMembers } from "./outdated-members.ts";
+import { checkOutdatedMembers } from "./outdated-members.ts";
 import { peerPortWarnings, peerTlsConfig, watchCertificate } from "./peer-security.ts";
 
 /** Delay before restarting a group that stopped on an error. */
@@ -96,7 +91,6 @@ export class ClusterMember {
   readonly addresses: AddressBook;
   readonly discovery: PeerDiscovery;
   readonly invitations: Invitations;
-  private readonly outdated: OutdatedMembers;
   private readonly levels: LevelRaiser;
   /** Whether this node has founded its cluster in this run. */
   private hasFounded = false;
@@ -116,7 +110,6 @@ export class ClusterMember {
     this.context = context;
     this.calls = core.calls;
     this.addresses = new AddressBook(core, () => this.joined);
-    this.outdated = new OutdatedMembers(core);
     this.levels = new LevelRaiser(core);
     this.discovery = new PeerDiscovery(core, {
       addresses: this.addresses,
@@ -317,7 +310,6 @@ export class ClusterMember {
     if (!this.isNewcomer) this.addresses.fleetApplied();
     this.discovery.callSeedsThatLeft();
     this.invitations.update();
-    if (this.joined) this.outdated.update();
     if (this.joined) this.levels.update();
   }
 
@@ -354,9 +346,8 @@ export class ClusterMember {
     this.refusal = undefined;
     this.staysOut = false;
     await joinCluster(this.ports());
-    await this.outdated.check();
+    await checkOutdatedMembers(this.core);
     this.joined = true;
-    this.outdated.update();
     this.levels.update();
     this.joinedAt ??= performance.now();
     this.isNewcomer = false;
@@ -430,7 +421,8 @@ export class ClusterMember {
   private async status(message: RpcMessage, caller: Caller): Promise<Omit<SeedStatus, "node">> {
     const { joined, cluster, fleetStored } = this;
     const lacksCaller = joined && !this.core.fleet.nodes.has(caller.node);
-    const more = await this.discovery.answer(message, caller);
+    const discovered = await this.discovery.answer(message, caller);
+    const more = { ...discovered, lowestPeerLevel: PREVIOUS_RELEASE.level };
     return { cluster: joined ? cluster : 0, returns: fleetStored && !joined, lacksCaller, ...more };
   }
 
@@ -510,7 +502,6 @@ export class ClusterMember {
     const problem = validateJoinRequest(description, caller);
     if (problem !== null) throw refused(`${core.nameOf(caller.node)} cannot join: ${problem}`);
     const node = sanitizeJoiningNode(description as JoiningNode);
-    if (isOutdated(node)) throw outdatedError(node.name);
     if (!this.joined || core.fleet.clusterId === null) {
       throw new RaftKVError("NO_LEADER", "this node is not in its cluster yet", {
         outcome: "not applied",

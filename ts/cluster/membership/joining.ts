@@ -44,6 +44,8 @@ export interface SeedStatus {
   readonly returns: boolean;
   /** The caller is not in the seed's fleet. */
   readonly lacksCaller?: boolean;
+  /** The feature level of the oldest release that the seed accepts. 0.5.0 omits this. */
+  readonly lowestPeerLevel?: number;
 }
 
 /** The reply to a join request. */

@@ -5,7 +5,7 @@ import {
   enabledFeatureLevel,
   isUpgradeUnfinalized,
   newestFeatureLevel,
-  nodesBlocking,
+  outdatedMembers,
   PREVIOUS_RELEASE,
   ROLLBACK_PERIOD_MS,
 } from "../placement/feature-level.ts";
@@ -79,7 +79,7 @@ export class LevelRaiser {
 
 function nextStep(fleet: FleetState, now: number): Step | undefined {
   const { level } = PREVIOUS_RELEASE;
-  if (enabledFeatureLevel(fleet) < level && nodesBlocking(fleet.nodes.values(), level).length === 0)
+  if (enabledFeatureLevel(fleet) < level && outdatedMembers(fleet).length === 0)
     return { command: { type: "enableFeatureLevel", level }, at: now };
   if (!isUpgradeUnfinalized(fleet)) return undefined;
   if (fleet.upgradedAt === undefined) return { command: { type: "noteUpgrade", now }, at: now };

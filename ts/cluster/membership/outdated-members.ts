@@ -1,45 +1,34 @@
-/** Keeps out the members that run a release before 0.4.0. */
-import { isMemberTooOld } from "../../replica/addon/errors.ts";
+/** Keeps this release out of a cluster that has not finished its upgrade from 0.4.0. */
+import { RaftKVError } from "../../base/errors.ts";
 import type { NodeContext } from "../node-context.ts";
-import { isOutdated } from "../placement/feature-level.ts";
-import type { FleetNode, FleetState } from "../placement/state.ts";
+import { outdatedMembers } from "../placement/feature-level.ts";
+import type { FleetNode } from "../placement/state.ts";
 import { STATUS_CALL } from "./discovery.ts";
-import { seedRpcTimeout } from "./joining.ts";
+import { type SeedStatus, seedRpcTimeout } from "./joining.ts";
 
 /**
- * The handshakes of 0.3.0 and 0.4.0 are equal, so the fleet's list of nodes tells them apart. The
- * engine refuses a member that is listed as outdated, until its handshake shows 0.5.0 or later.
- * Only a node that has registered may use this, because the list may be stale before.
+ * This release writes the formats of level 4 whatever the fleet's level is, and its handshake refuses
+ * 0.4.0. A member of 0.5.0 accepts both, and would replicate those formats to a node that misreads
+ * them. A member of 0.4.0 may therefore remain listed only if no member runs 0.5.0, as after an
+ * upgrade that stopped all nodes. Call this once the node has registered, and before it serves.
+ *
+ * @throws `CLUSTER_MISMATCH` if a member of 0.4.0 is listed while one of 0.5.0 runs
  */
-export class OutdatedMembers {
-  private readonly core: NodeContext;
-  private nodes: FleetState["nodes"] | undefined;
-  private outdated: readonly FleetNode[] = [];
-
-  constructor(core: NodeContext) {
-    this.core = core;
-  }
-
-  /** Passes the current list to the engine. */
-  update(): void {
-    const { fleet, engine } = this.core;
-    if (fleet.nodes === this.nodes) return;
-    this.nodes = fleet.nodes;
-    this.outdated = [...fleet.nodes.values()].filter(isOutdated);
-    engine.refuseOutdated(this.outdated.map(({ id }) => id));
-  }
-
-  /** @throws `CLUSTER_MISMATCH` if so many of them are running that the rest has no majority */
-  async check(): Promise<void> {
-    this.update();
-    const { calls, fleet, settings } = this.core;
-    const half = fleet.nodes.size / 2;
-    if (this.outdated.length < half) return;
-    const probe = ({ address }: FleetNode) =>
-      calls
-        .callAddress(address ?? "", { type: STATUS_CALL }, seedRpcTimeout(settings))
-        .catch((error: unknown) => error);
-    const refusals = (await Promise.all(this.outdated.map(probe))).filter(isMemberTooOld);
-    if (refusals.length >= half) throw refusals[0];
-  }
+export async function checkOutdatedMembers(
+  core: Pick<NodeContext, "calls" | "fleet" | "nodeId" | "settings">,
+): Promise<void> {
+  const { calls, fleet, nodeId, settings } = core;
+  const outdated = outdatedMembers(fleet);
+  if (outdated.length === 0) return;
+  const acceptsOutdated = ({ address }: FleetNode) =>
+    calls.callAddress(address ?? "", { type: STATUS_CALL }, seedRpcTimeout(settings)).then(
+      ({ reply }) => (reply as SeedStatus).lowestPeerLevel === undefined,
+      () => false,
+    );
+  const others = [...fleet.nodes.values()].filter(({ id }) => id !== nodeId);
+  if (!(await Promise.all(others.map(acceptsOutdated))).includes(true)) return;
+  const message =
+    `these nodes last ran raft-kv 0.4.0: ${outdated.map(({ name }) => name).join(", ")}. Upgrade ` +
+    "them to 0.5.0 or remove them, before you start this release. See docs/operations/upgrades.md";
+  throw new RaftKVError("CLUSTER_MISMATCH", message, { outcome: "not applied" });
 }

@@ -9,7 +9,7 @@
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
  * | 4 | 0.5.0 | segments of idempotency keys, levels that leave transactions off, the directory's `convert` command, a policy's `kind`, the fleet's record of restore points |
  *
- * Levels below the base level remain in stored fleet state: in logs, and for nodes that have been
+ * Levels below that of the previous release remain in stored fleet state: in logs, and for nodes that have been
  * down since an upgrade that stopped all nodes.
  */
 import { RaftKVError } from "../../base/errors.ts";
@@ -17,11 +17,12 @@ import type { FleetNode, FleetState } from "./state.ts";
 
 /** The level that transactions need. */
 export const FIRST_FEATURE_LEVEL = 1;
-/** The level of 0.4.0, the oldest release that can share a cluster with this one. */
-export const BASE_FEATURE_LEVEL = 3;
 /** The level of this release. */
 export const FEATURE_LEVEL = 4;
-/** The release to which a cluster can roll back while it relies on no higher level. */
+/**
+ * The oldest release that can share a cluster with this one. Every peer has its level, so only what
+ * a higher level adds needs a gate. A cluster can roll back to it until such a level is enabled.
+ */
 export const PREVIOUS_RELEASE = { version: "0.5.0", level: 4 } as const;
 /** How long a cluster stays able to roll back after its last member was upgraded. */
 export const ROLLBACK_PERIOD_MS: number = 24 * 60 * 60 * 1_000;
@@ -31,7 +32,7 @@ export const LAST_LEVEL_WITH_TRANSACTIONS = 3;
 /** For each level, the lowest level of its release's peers. Logs replay with these numbers. */
 const LOWEST_PEER: Readonly<Record<number, number>> = { 1: 0, 2: 1, 3: 1, 4: 3 };
 
-/** Announced beside the level, because the fleet's rules read them, also in 0.4.0. */
+/** Announced beside the level, because the fleet's rules read them. */
 export const BASE_LEVEL_FLAGS = {
   keepsShards: true,
   keepsInMemory: true,
@@ -40,29 +41,19 @@ export const BASE_LEVEL_FLAGS = {
 } as const;
 
 /** What a node announces about its release. */
-export type Release = Pick<FleetNode, "featureLevel" | "supportsTransactions">;
+type Release = Pick<FleetNode, "featureLevel" | "supportsTransactions">;
 
 /** The level that a node announced when it last joined. */
 export function featureLevelOf({ featureLevel, supportsTransactions }: Release): number {
   return supportsTransactions ? (featureLevel ?? FIRST_FEATURE_LEVEL) : 0;
 }
 
-/** Whether a node last joined with a release before 0.4.0. */
-export function isOutdated(node: Release): boolean {
-  return featureLevelOf(node) < BASE_FEATURE_LEVEL;
-}
-
-/** The refusal of a peer from before 0.4.0. */
+/** The refusal of a peer from before 0.5.0. */
 export function outdatedError(peer: string): RaftKVError {
   const message =
-    `${peer} runs a release before raft-kv 0.4.0, from which no rolling upgrade works: stop all ` +
+    `${peer} runs a release before raft-kv 0.5.0, from which no rolling upgrade works: stop all ` +
     "nodes and clients, then start them with the new release. See docs/operations/upgrades.md";
   return new RaftKVError("CLUSTER_MISMATCH", message, { outcome: "not applied" });
-}
-
-/** Checks a member that has just answered. @throws `CLUSTER_MISMATCH` if it is outdated */
-export function checkPeerRelease(member: FleetNode | undefined): void {
-  if (member !== undefined && isOutdated(member)) throw outdatedError(member.name);
 }
 
 /**
@@ -70,13 +61,18 @@ export function checkPeerRelease(member: FleetNode | undefined): void {
  * that level's release until it is upgraded does not count.
  */
 export function nodesBlocking(nodes: Iterable<FleetNode>, level: number): FleetNode[] {
-  const lowest = LOWEST_PEER[level] ?? BASE_FEATURE_LEVEL;
+  const lowest = LOWEST_PEER[level] ?? PREVIOUS_RELEASE.level;
   return [...nodes].filter((it) => featureLevelOf(it) >= lowest && featureLevelOf(it) < level);
 }
 
 /** The level that the cluster relies on. Nodes below it cannot join. It never falls. */
 export function enabledFeatureLevel({ featureLevel, transactionsEnabled }: FleetState): number {
   return featureLevel ?? (transactionsEnabled ? FIRST_FEATURE_LEVEL : 0);
+}
+
+/** The members that last joined with 0.4.0. The previous release still lets them return. */
+export function outdatedMembers({ nodes }: FleetState): FleetNode[] {
+  return nodesBlocking(nodes.values(), PREVIOUS_RELEASE.level);
 }
 
 /** The highest level that any node has announced. */

@@ -1,11 +1,8 @@
 /**
  * The fleet's record of restore points: which member writes them, and how that went. Field names
- * are stored. Its commands need `RESTORE_POINTS_LEVEL`.
+ * are stored.
  */
 import type { ErrorCode } from "../../base/errors.ts";
-
-/** The feature level that has the commands. */
-export const RESTORE_POINTS_LEVEL = 4;
 
 /** A point that was written. */
 export interface WrittenPoint {

@@ -18,7 +18,7 @@ export interface FleetNode {
   readonly id: number;
   readonly name: string;
   readonly zone: string;
-  /** The host name, for operators. 0.4.0 neither sends it nor admits it from others. */
+  /** The host name, for operators. Absent for a node that last joined with 0.4.0. */
   readonly host?: string;
   /** The advertised address, or `null` for a standalone node. */
   readonly address: string | null;

@@ -172,7 +172,7 @@ function transfereesOf(
 
 function memberOf(id: number, name: string, reports: readonly MemberLoad[]): Member {
   const busy = reports.map(({ eventLoop, engine }) => Math.max(eventLoop, engine));
-  const { machine, engine, eventLoop, capacity = 1 } = reports.at(-1) as MemberLoad;
+  const { machine, engine, eventLoop, capacity } = reports.at(-1) as MemberLoad;
   return {
     ...{ id, name, machine, capacity },
     ...{ busy: mean(busy), least: Math.min(...busy), peak: Math.max(...busy) },

@@ -21,9 +21,9 @@ export interface ShardContents {
   readonly end: number;
   readonly keys: number;
   readonly bytes: number;
-  /** The bytes of one key, if that has most of a large shard's. 0.4.0 omits this. */
+  /** The bytes of one key, if that has most of a large shard's. */
   readonly keyBytes?: number | undefined;
-  /** Its idempotency keys. 0.4.0 omits this. */
+  /** Its idempotency keys. */
   readonly ids?: IdLoad | undefined;
 }
 
@@ -52,8 +52,8 @@ export interface MemberLoad {
   readonly eventLoop: number;
   readonly engine: number;
   readonly spareCores: number;
-  /** The share of a core that its quota allows, up to 1. 0.4.0 omits this. */
-  readonly capacity?: number;
+  /** The share of a core that its quota allows, up to 1. */
+  readonly capacity: number;
   readonly machine: string;
   /** Its option `memory`. */
   readonly memory: number;

@@ -4,8 +4,6 @@ import { MIGRATION_RETRY_MS } from "../../base/limits.ts";
 import { type DirectoryState, isLegacyShard, needsMigration } from "../directory/state.ts";
 import type { Action } from "./action.ts";
 
-/** The feature level that adds the directory's `convert` command. */
-export const CONVERT_LEVEL = 4;
 /** Delay before a legacy shard's aborted conversion starts again. Calls are waiting for it. */
 export const CONVERSION_RETRY_MS = 2_000;
 

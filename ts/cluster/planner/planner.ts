@@ -47,8 +47,6 @@ export interface PlannerPorts
   extends Conditions,
     Pick<WorkflowPorts, "node" | "schedule" | "directory" | "command"> {
   fleet(): FleetState;
-  /** Enables the directory's `convert` command. Returns false while a member runs 0.4.0. */
-  enableConvert(): Promise<boolean>;
   /** Sends `LOAD_CALL` to a member. Rejects if that is unreachable or slow. */
   poll(node: number, keyspaces: readonly string[]): Promise<MemberLoad>;
   preferLeader(command: PreferLeader): Promise<unknown>;
@@ -258,11 +256,7 @@ export class Planner {
       return true;
     }
     const lease = { node: ports.node, now: ports.now(), lockPeriod: 0 };
-    if (action.kind !== "convert" || (await ports.enableConvert()))
-      return (await ports.command({ type: action.kind, shard: name, ...lease })).ok;
-    // 0.4.0 starts a migration only through `plan`.
-    const plan = { type: "plan", ineligiblePeriod: ports.cooldownMs, keepsShards: true } as const;
-    return (await ports.command({ ...plan, ...lease })).ok;
+    return (await ports.command({ type: action.kind, shard: name, ...lease })).ok;
   }
 
   /** Keeps the reasons in the directory, where every member's status finds them. */

@@ -40,7 +40,7 @@ export interface RaftKVClient extends AsyncDisposable {
  * @returns The client, once a member has sent it the routes.
  * @throws `INVALID_OPTION` if an option is invalid or the members reject the credentials.
  * @throws `NO_LEADER` if no seed answers within `connectTimeout`.
- * @throws `CLUSTER_MISMATCH` if the seeds have another `clusterName` or run a release before 0.4.0.
+ * @throws `CLUSTER_MISMATCH` if the seeds have another `clusterName` or run a release before 0.5.0.
  * @throws `OVERLOADED` if the seeds have reached their limit of clients.
  * @example
  * ```ts

@@ -21,10 +21,8 @@ import {
   refuse,
 } from "../../calls/call.ts";
 import {
-  BACKGROUND_WAIT_LEVEL,
   type BackgroundWait,
   backgroundInterval,
-  defaultInterval,
   type WaitRound,
   waitFor,
 } from "../../calls/read/wait-for.ts";
@@ -216,24 +214,13 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   ): Promise<QueryRet | undefined> {
     const call = resolveCallOptions({ signal });
     const interval = (answer: QueryRet | undefined) => {
-      // Leaders of 0.4.0 forget a subscription after ten seconds, and know no scope.
-      const isLasting = this.hasFeatureLevel(BACKGROUND_WAIT_LEVEL);
-      const longest = isLasting ? backgroundInterval(this.find().number) : defaultInterval();
+      const longest = backgroundInterval(this.find().number);
       return Math.min(longest, validFor?.(answer) ?? longest);
     };
     const ask = (round: WaitRound) => this.queryForWait(round, key as Key, arg, call);
     return this.afterLookup(call, () =>
       waitFor(ask, { ...plan, call, interval, scope, isIdle: true }),
     );
-  }
-
-  /** @internal Whether every member supports a level. `false` while the node is not running. */
-  hasFeatureLevel(level: number): boolean {
-    try {
-      return this.endpoint.gateway().core.features.isSupported(level);
-    } catch {
-      return false;
-    }
   }
 
   private queryForWait(
@@ -634,7 +621,6 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    *   Unless the keyspace is ordered, finding the selected keys scans all of them.
    * @returns The number of keys whose value, expiry time or alarms changed.
    * @throws `INVALID_OPTION` if a selector is `undefined`, empty or misspelt.
-   * @throws `UPGRADE_REQUIRED` for a selector while a member runs 0.4.0.
    * @throws `COMMAND_FAILED` with `changed`, `failed` and `failures` if it failed on any key.
    * @throws As `RaftKV.command`. If `outcome` is `"unknown"`, some keys may have been updated.
    */

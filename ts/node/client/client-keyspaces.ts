@@ -20,7 +20,6 @@ import { hasValidVersion } from "../../config/options/checks.ts";
 import type { RaftOptions } from "../../config/options/raft-options.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { Core } from "../core/core.ts";
-import { INDEXES_LEVEL } from "../keyspaces/declared-indexes.ts";
 import { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 import {
@@ -58,7 +57,6 @@ export class ClientKeyspaces extends KeyspaceAccess {
   }
 
   async addIndexes(name: string, definitions: readonly IndexDefinition[]): Promise<void> {
-    await this.core.features.require(INDEXES_LEVEL);
     const indexes = declarationsOf(definitions);
     const request: AddIndexesRequest = { type: "addIndexes", name, indexes };
     await this.askMember(request, OPEN_TIMEOUT_MS);

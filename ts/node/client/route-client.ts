@@ -8,7 +8,6 @@ import { shareable } from "../../base/redaction.ts";
 import { asError, type CallSettings } from "../../calls/call.ts";
 import type { AddressReply, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { forEachSeed } from "../../cluster/membership/joining.ts";
-import { checkPeerRelease } from "../../cluster/placement/feature-level.ts";
 import type { Core } from "../core/core.ts";
 import type { MetadataSource } from "../core/metadata-feed.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
@@ -107,7 +106,6 @@ export class RouteClient implements MetadataSource {
     if (directory?.image) keyspaces.readDirectory(directory.image);
     if (directory) known.directory = directory.version;
     core.client.leaderAppeared();
-    checkPeerRelease(core.fleet.nodes.get(member));
   }
 
   /** The known members in the order in which to ask them: rotating, with unreachable ones last. */

@@ -3,7 +3,6 @@
 import { createHash } from "node:crypto";
 import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { withoutKind } from "../../base/policy.ts";
 import { callError } from "../../calls/call.ts";
 import { isEstablished } from "../../calls/read/reads.ts";
 import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
@@ -80,7 +79,7 @@ export class RouteServer {
       checkKeyspaceName(keyspace);
       return access.shards(keyspace);
     };
-    calls.handle(PROBE_CALL, (_, { node }) => this.checkServing(node), open);
+    calls.handle(PROBE_CALL, () => this.checkServing(), open);
     calls.handle(ROUTES_CALL, (known, { node }) => this.routes(known, node), open);
     calls.handle(DESCRIBE_SHARDS_CALL, describeShards, open);
     calls.onClientGone((client) => this.subscribers.delete(client));
@@ -88,15 +87,14 @@ export class RouteServer {
   }
 
   /** A member without storage no longer follows the cluster. */
-  private checkServing(client: number): void {
-    this.core.clients.checkRelease(client);
+  private checkServing(): void {
     if (this.core.storageFailure === undefined) return;
     throw new RaftKVError("NOT_ACTIVE", "this member's storage has failed");
   }
 
   private async routes(known: RpcMessage, client: number): Promise<RoutesReply> {
     const { core, keyspaces } = this;
-    this.checkServing(client);
+    this.checkServing();
     core.clients.heard(client, known.process);
     if (known.find !== undefined) await this.lookUp(known.find);
     if (this.subscribers.size === 0) this.outline = this.currentOutline();
@@ -203,8 +201,7 @@ function fleetForClients(fleet: FleetState): FleetImage {
 function directoryForClients(directory: DirectoryState): DirectoryState {
   const keyspaces = Array.from(directory.keyspaces, ([name, entry]) => {
     const shards = entry.shards.map((shard) => ({ ...shard, statistics: null, lock: null }));
-    // A client may run 0.4.0.
-    return [name, { ...entry, policy: withoutKind(entry.policy), shards }] as const;
+    return [name, { ...entry, shards }] as const;
   });
   return { ...directory, keyspaces: new Map(keyspaces), workflows: new Map() };
 }

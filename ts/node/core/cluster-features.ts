@@ -5,13 +5,12 @@ import { isClientNode } from "../../base/limits.ts";
 import { asError, DEFAULT_CALL_MS, OWN_CALL, withOutcome } from "../../calls/call.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
 import {
-  BASE_FEATURE_LEVEL,
   enabledFeatureLevel,
   FEATURE_LEVEL,
   FIRST_FEATURE_LEVEL,
   featureLevelOf,
-  isOutdated,
   nodesBlocking,
+  PREVIOUS_RELEASE,
 } from "../../cluster/placement/feature-level.ts";
 import type { FleetNode } from "../../cluster/placement/state.ts";
 
@@ -36,13 +35,12 @@ export interface ClusterFeaturesPorts {
 /**
  * The feature level as members, their shard leaders and clients see it.
  *
- * - A message that a member of 0.4.0 would reject or ignore needs `isSupported`.
- * - Anything that such a member would misread in a log or snapshot needs `isEnabled`, after
- *   `require`. That rules out a rollback, so only a feature that the application uses may call
- *   it. An optimisation checks `isEnabled`, and waits for `LevelRaiser`.
+ * - Anything that the previous release would reject or misread needs a new level, and `isEnabled`.
+ * - `require` enables the level, which rules out a rollback. Only an operator, or a feature that the
+ *   application uses, may call it. An optimisation waits for `LevelRaiser`.
  * - Transactions have a switch of their own, which also waits for the first use. Until then a
  *   backup needs no cut, so it survives a failover without starting over.
- * - Clients announce no level. Members must keep serving those of 0.4.0.
+ * - Clients announce no level. Members must keep serving those of 0.5.0.
  */
 export class ClusterFeatures {
   private readonly core: NodeContext;
@@ -52,10 +50,8 @@ export class ClusterFeatures {
   /** The same for transactions. */
   private hasConfirmedTransactions = false;
   /** The level that the data directory's format requires. */
-  private recorded = BASE_FEATURE_LEVEL;
+  private recorded: number = PREVIOUS_RELEASE.level;
   private readonly enabling = new Map<number, Promise<void>>();
-  /** The cluster's level, cached by the identity of the immutable node map. */
-  private supported: { readonly nodes: unknown; readonly level: number } | undefined;
 
   constructor(core: NodeContext, ports: ClusterFeaturesPorts) {
     this.core = core;
@@ -63,28 +59,16 @@ export class ClusterFeatures {
     const enableForClient = async (asked: unknown) => {
       const level = LEVELS.find((known) => known === asked) ?? TRANSACTIONS;
       if (level === TRANSACTIONS) await this.enableTransactions();
-      // Clients of 0.4.0 ask for levels that every member has.
-      else if (level > BASE_FEATURE_LEVEL) await this.require(level);
+      // Clients of 0.5.0 ask for a level that every member has.
+      else if (level > PREVIOUS_RELEASE.level) await this.require(level);
       return level;
     };
     core.calls.handle(ENABLE_CALL, ({ level }) => enableForClient(level), { fromClients: true });
   }
 
-  /** Whether every member has a level. Until it is enabled, a node of 0.4.0 may still join. */
+  /** Whether every member has a level. Until it is enabled, a node without it may still join. */
   isSupported(level: number): boolean {
-    const { nodes } = this.core.fleet;
-    if (this.supported?.nodes !== nodes) {
-      const levels = [...nodes.values()].filter((it) => !isOutdated(it)).map(featureLevelOf);
-      this.supported = { nodes, level: levels.length === 0 ? 0 : Math.min(...levels) };
-    }
-    return this.supported.level >= level || this.isEnabled(level);
-  }
-
-  /** @throws `UPGRADE_REQUIRED` unless every member has a level */
-  checkSupported(level: number): void {
-    if (this.isSupported(level)) return;
-    this.ports.missed();
-    throw upgradeRequired(nodesBlocking([...this.core.fleet.nodes.values()], level));
+    return nodesBlocking(this.core.fleet.nodes.values(), level).length === 0;
   }
 
   /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */
@@ -138,7 +122,7 @@ export class ClusterFeatures {
     if (level <= this.recorded) return;
     this.recorded = level;
     core.engine.requireFeatureLevel(level).catch((error: unknown) => {
-      this.recorded = BASE_FEATURE_LEVEL;
+      this.recorded = PREVIOUS_RELEASE.level;
       if (core.isOpen) core.warn("could not raise the data directory's format", error);
     });
   }
@@ -161,22 +145,13 @@ export class ClusterFeatures {
     this.confirmed = Math.max(this.confirmed, level);
   }
 
-  /** Repeats only if a node below the level joins after the check. The next check then fails. */
   private async askFleet(level: number): Promise<void> {
-    for (;;) {
-      const nodes = await this.ports.latestNodes();
-      const older = nodesBlocking(nodes, level);
-      // A node of 0.1.0 or 0.2.0 (format 5) that is still down blocks only level 1.
-      const target = older.length === 0 ? level : Math.max(level, FIRST_FEATURE_LEVEL + 1);
-      if (nodesBlocking(nodes, target).length > 0) throw upgradeRequired(older);
-      if (target !== TRANSACTIONS) {
-        const { ok } = await this.core.fleetRequest({ type: "enableFeatureLevel", level: target });
-        if (!ok) continue;
-      }
-      if (level !== TRANSACTIONS) return;
-      await this.core.fleetRequest({ type: "enableTransactions" });
-      if ((await this.ports.latestSwitch()) === true) return;
-    }
+    const { ok } = await this.core.fleetRequest(
+      level === TRANSACTIONS
+        ? { type: "enableTransactions" }
+        : { type: "enableFeatureLevel", level },
+    );
+    if (!ok) throw upgradeRequired(nodesBlocking(await this.ports.latestNodes(), level));
   }
 
   private async askMembers(level: number): Promise<void> {

@@ -25,7 +25,7 @@ import {
 import { Reads } from "../../calls/read/reads.ts";
 import { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { Spool } from "../../calls/rpc/spool.ts";
-import { Coordinator, MEMBER_REFUSALS_LEVEL } from "../../calls/transactions/coordinator.ts";
+import { Coordinator } from "../../calls/transactions/coordinator.ts";
 import { TransactionRouter } from "../../calls/transactions/router.ts";
 import { CommandSender } from "../../calls/write/commands.ts";
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
@@ -345,7 +345,6 @@ export class Core implements NodeContext, HostListener {
       client,
       router: this.transactionRouter,
       absence,
-      canRefuseMembers: () => features.isSupported(MEMBER_REFUSALS_LEVEL),
       missed: known.missed,
       checkOpen: () => this.checkOpen(),
     });

@@ -103,7 +103,8 @@ export class BulkCommands {
           ...call,
           timeout,
         })) as ShardReply;
-        if (reply.type !== "covered") throw new Error(`a shard answered with ${reply.type}`);
+        if (reply.type !== "covered" || reply.counts === undefined)
+          throw new Error(`a shard answered with ${reply.type}`);
         total.add(reply.counts);
         timeout = call.timeout + (performance.now() - begun) / (call.retry + 1);
         // No progress means that the hook backlog is full.
@@ -143,8 +144,7 @@ class BulkTotal {
   private failed = 0;
   private readonly failures: KeyFailure[] = [];
 
-  /** A leader of 0.4.0 does not count, which makes the number of changed keys `NaN`. */
-  add(counts: BulkCounts = { changed: Number.NaN, failed: 0, failures: [] }): void {
+  add(counts: BulkCounts): void {
     this.changed += counts.changed;
     this.failed += counts.failed;
     this.failures.push(...counts.failures.slice(0, BULK_FAILURES_MAX - this.failures.length));

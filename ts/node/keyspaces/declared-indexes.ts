@@ -22,9 +22,6 @@ import { rangesOf, stillBuilding } from "./listing.ts";
 import type { Selections } from "./selection.ts";
 import { completeUniqueIndex, type UniqueIndexContext } from "./unique-indexes.ts";
 
-/** The feature level that declared indexes need. */
-export const INDEXES_LEVEL = 4;
-
 /** A declared index and the state of its entries. */
 export interface IndexStatus extends IndexDefinition {
   /** The share of the keys that is indexed, from 0 to 1. The index can be read at 1. */

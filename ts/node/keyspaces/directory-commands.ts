@@ -1,7 +1,6 @@
 /** Directory commands with read-your-writes consistency on this node. */
 
 import { ENDED, within } from "../../base/flow/deadline.ts";
-import { POLICY_KIND_LEVEL, withoutKind } from "../../base/policy.ts";
 import { afterEffect, type CallSettings, callError, DEFAULT_CALL } from "../../calls/call.ts";
 import {
   type DirectoryCommand,
@@ -24,10 +23,7 @@ export async function commandDirectory(
   call: CallSettings = DEFAULT_CALL,
 ): Promise<DirectoryReply> {
   const replica = core.groups.isOpen(id) ? core.host.replica(id) : undefined;
-  // No policy is worth enabling the level, which rules out a downgrade to 0.4.0.
-  const hidesKind = "policy" in command && !core.features.isEnabled(POLICY_KIND_LEVEL);
-  const sent = hidesKind ? { ...command, policy: withoutKind(command.policy) } : command;
-  const reply = (await core.command(id, sent, call)) as DirectoryReply;
+  const reply = (await core.command(id, command, call)) as DirectoryReply;
   const isAppliedLocally = replica !== undefined && replica === core.host.replica(id);
   if (isAppliedLocally) return reply;
   // Neither a leaving node nor a client will get a replica.

@@ -37,7 +37,6 @@ export class DirectorySync {
   /**
    * Waits until the other members know the directory's committed changes. If the keyspace `removed`
    * is given, also until its replicas are closed, since they would answer callers with old routes.
-   * Members of 0.4.0 ignore that.
    */
   async spread(removed?: string): Promise<void> {
     const { fleet, nodeId, calls, controller } = this.core;

@@ -26,9 +26,6 @@ import type { LocalKeyspaces } from "./local-keyspaces.ts";
 import { Selections } from "./selection.ts";
 import { Snapshots } from "./snapshots.ts";
 
-/** A leader of 0.4.0 would ignore the bounds of a bulk command, and run it on every key. */
-const BULK_BOUNDS_LEVEL = 4;
-
 /** A shard with its keyspace. */
 interface PlacedShard {
   readonly keyspace: KeyspaceEntry;
@@ -181,11 +178,10 @@ export abstract class KeyspaceAccess {
     return this.bulkCommands.commandWithin(keyspace, shard, { argument }, call);
   }
 
-  /** Runs a command on every selected key of a keyspace. @throws `UPGRADE_REQUIRED` */
+  /** Runs a command on every selected key of a keyspace. */
   async commandOnKeyspace(name: string, argument: unknown, plan: SelectionPlan): Promise<number> {
     const { lower, upper, call } = plan;
     const bounds = isEveryKey(plan) ? undefined : { lower, upper };
-    if (bounds !== undefined) await this.core.features.require(BULK_BOUNDS_LEVEL);
     // Other nodes may already know the first shard and have written to it.
     if (this.requireEntry(name).shards.length === 0) await this.catchUp(call);
     return this.bulkCommands.command(this.requireEntry(name), { argument, bounds }, call);

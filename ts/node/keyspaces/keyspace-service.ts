@@ -48,7 +48,7 @@ import { NodeReporterPorts } from "../wiring/reporter-ports.ts";
 import { restorePointPorts } from "../wiring/restore-point-ports.ts";
 import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
 import { labelsOf } from "./built-in-modules.ts";
-import { findIndex, INDEXES_LEVEL, noSuchIndex } from "./declared-indexes.ts";
+import { findIndex, noSuchIndex } from "./declared-indexes.ts";
 import { HostedKeyspaces } from "./hosted-keyspaces.ts";
 import { KeyspaceAccess } from "./keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
@@ -219,12 +219,10 @@ export class KeyspaceService extends KeyspaceAccess {
       const message = `keyspace ${name} belongs to the part ${kind}, whose values are internal. Only stores and your own modules can have indexes`;
       throw new RaftKVError("INVALID_OPTION", message, { keyspace: name });
     }
-    await this.core.features.require(INDEXES_LEVEL);
     await this.directory({ type: "addIndexes", name, indexes });
   }
 
   async endIndexStage(name: string, number: number, stage: UniqueStage): Promise<void> {
-    await this.core.features.require(INDEXES_LEVEL);
     await this.directory({ type: "endIndexStage", name, number, stage });
     await this.keyspaces.sync.spread();
   }

@@ -3,7 +3,7 @@ import { randomUUID } from "node:crypto";
 import { pickOverrides } from "../../base/group-overrides.ts";
 import type { IndexDeclarations, UniqueStage } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
-import { type SplitMergePolicyFields, withoutKind } from "../../base/policy.ts";
+import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 
@@ -25,23 +25,20 @@ export type OpenRequest = {
   readonly mode: "open" | "register";
   readonly name: string;
   readonly module: ModuleIdentity;
-  /** Without its `kind`, which a member that runs 0.4.0 would reject. */
   readonly policy: SplitMergePolicyFields;
-  /** Only 0.4.0 reads this. */
-  readonly knowsAutomatic: true;
   readonly options: StoredOptions;
   /** Lets a retry recognize the keyspace that an earlier attempt created. */
   readonly token: string;
 };
 
-/** Asks a member to add the indexes that a client declares. Needs feature level 4. */
+/** Asks a member to add the indexes that a client declares. */
 export type AddIndexesRequest = {
   readonly type: "addIndexes";
   readonly name: string;
   readonly indexes: IndexDeclarations;
 };
 
-/** Asks a member to advance a unique index that a client has waited for. Needs feature level 4. */
+/** Asks a member to advance a unique index that a client has waited for. */
 export type EndIndexStageRequest = {
   readonly type: "endIndexStage";
   readonly name: string;
@@ -72,8 +69,7 @@ export function openRequest(
       ...(kind !== undefined && { kind }),
       ...(builtInVersion !== undefined && { builtInVersion }),
     },
-    policy: withoutKind(policy),
-    knowsAutomatic: true,
+    policy,
     options: {
       ...(replicas !== undefined && { replicas }),
       ...pickOverrides(options),

@@ -29,8 +29,6 @@ import { Refusal, type Result } from "../../replica/machine/machine.ts";
 import type { Core } from "../core/core.ts";
 import type { SnapshotCuts, SnapshotKeyspaceId } from "./snapshot-cuts.ts";
 
-/** The feature level whose members know the RPCs. Nothing is stored, so it need not be enabled. */
-const SNAPSHOTS_LEVEL = 4;
 /** Unfinished snapshots of one process. */
 export const SNAPSHOTS_MAX = 10_000;
 /** Runs of one callback. */
@@ -68,7 +66,6 @@ export class Snapshots {
     settings: SnapshotSettings,
     callback: (reads: PinnedReads) => T | PromiseLike<T>,
   ): Promise<T> {
-    this.core.features.checkSupported(SNAPSHOTS_LEVEL);
     if (this.running >= SNAPSHOTS_MAX) {
       const advice = `this process has ${SNAPSHOTS_MAX} unfinished snapshots. Start fewer at once`;
       throw overloaded("snapshots", advice);

@@ -27,8 +27,6 @@ export interface StatusRequest {
   readonly sync: SystemGroup | undefined;
   /** The modules that the caller has bound. */
   readonly modules: BoundModules;
-  /** Without it, a member of 0.4.0 grants clients no read lease. */
-  readonly honoursLeases: true;
 }
 
 interface Image {

@@ -47,7 +47,6 @@ import { EVERY_KEY } from "../../shard/protocol/requests.ts";
 import { addApplicationGroup } from "../consensus-groups/application-groups.ts";
 import type { Core } from "../core/core.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
-import { INDEXES_LEVEL } from "../keyspaces/declared-indexes.ts";
 import { commandDirectory } from "../keyspaces/directory-commands.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
@@ -284,7 +283,6 @@ export class NodeAdminPorts implements AdminPorts {
 
   async commitEntries(...[keyspace, entries, signal]: Parameters<AdminPorts["commitEntries"]>) {
     const { features, coordinator } = this.core;
-    await features.require(INDEXES_LEVEL);
     await features.enableTransactions();
     await commitEntries(coordinator, keyspace, entries, signal);
   }

@@ -15,7 +15,6 @@ import {
 import { majority } from "../../cluster/placement/targets.ts";
 import { firstLeader } from "../../cluster/planner/first-leader.ts";
 import { LOAD_CALL, type MemberLoad } from "../../cluster/planner/load-reporter.ts";
-import { CONVERT_LEVEL } from "../../cluster/planner/migrations.ts";
 import type { PlannerPorts } from "../../cluster/planner/planner.ts";
 import type { WorkflowPorts } from "../../cluster/resharding/ports.ts";
 import { schedule } from "../../cluster/timer.ts";
@@ -51,11 +50,6 @@ export function plannerPorts(core: Core, workflows: WorkflowPorts): PlannerPorts
       return reached.length < needed || engine.damaged(group) === "state";
     },
     fleet: () => core.fleet,
-    async enableConvert() {
-      const { features } = core;
-      if (features.isSupported(CONVERT_LEVEL)) await features.require(CONVERT_LEVEL);
-      return features.isEnabled(CONVERT_LEVEL);
-    },
     poll: async (node, keyspaces) =>
       node === core.nodeId
         ? core.controller.load.report(keyspaces)

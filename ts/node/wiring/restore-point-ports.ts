@@ -13,7 +13,6 @@ import type { AdminPorts } from "../../admin/ports.ts";
 import { shareable } from "../../base/redaction.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
-import { RESTORE_POINTS_LEVEL } from "../../cluster/placement/restore-points.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import type { Core } from "../core/core.ts";
@@ -40,10 +39,7 @@ export function restorePointPorts(
     nodeName: core.nodeName,
     lockPeriod: core.settings.workflowLockPeriod,
     record: () => core.fleet.restorePoints,
-    async send(command) {
-      await core.features.require(RESTORE_POINTS_LEVEL);
-      return (await core.fleetCommand(command)).holdsLock;
-    },
+    send: async (command) => (await core.fleetCommand(command)).holdsLock,
     isRestoring: () => isRestoring(admin.directory()) || heldGroups(core.fleet).length > 0,
     async syncDirectory() {
       await admin.directoryCommand(emptyReport(Date.now()));

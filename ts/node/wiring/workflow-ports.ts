@@ -50,7 +50,6 @@ const SHARD_READ_CALL: CallSettings = {
 
 /** From this size on, a sender gains from a limit on tombstones that grows with its keys. */
 const LARGE_SHARD_KEYS = 400_000;
-const LARGE_TRANSFERS_LEVEL = 4;
 
 type BeginCommand = Extract<ShardCommand, { type: "begin" }>;
 
@@ -193,7 +192,7 @@ export class NodeWorkflowPorts implements WorkflowPorts {
   }
 
   async shardCommand(group: number, command: ShardCommand): Promise<ShardReply | Refusal> {
-    const step = command.type === "begin" ? await this.sizedFor(group, command) : command;
+    const step = command.type === "begin" ? this.sizedFor(group, command) : command;
     const reply = isStep(step) ? await this.steps.carryOut(group, step) : undefined;
     if (reply !== undefined) return reply;
     try {
@@ -205,14 +204,11 @@ export class NodeWorkflowPorts implements WorkflowPorts {
     }
   }
 
-  /** Marks the transfer of a large shard, unless a member runs 0.4.0, which would misread that. */
-  private async sizedFor(group: number, begin: BeginCommand): Promise<BeginCommand> {
-    const { features } = this.core;
+  /** Marks the transfer of a large shard. */
+  private sizedFor(group: number, begin: BeginCommand): BeginCommand {
     const shards = [...this.directory().keyspaces.values()].flatMap(({ shards }) => shards);
     const keys = shards.find((shard) => shard.group === group)?.statistics?.keys ?? 0;
-    if (keys < LARGE_SHARD_KEYS || !features.isSupported(LARGE_TRANSFERS_LEVEL)) return begin;
-    await features.require(LARGE_TRANSFERS_LEVEL);
-    return { ...begin, isLarge: true };
+    return keys < LARGE_SHARD_KEYS ? begin : { ...begin, isLarge: true };
   }
 
   async shardRead(group: number, read: ShardRead): Promise<ShardReadReply | Refusal> {

@@ -64,7 +64,14 @@ const WAIT_MS = 500;
 const REOPEN_CODES: ReadonlySet<string> = new Set(["MODULE_NOT_BOUND", "NO_SUCH_KEYSPACE"]);
 /** Version 0: when marks are unreadable, any of them may postdate the computation. */
 const MISS: NextCacheLookup = { version: 0, isUnreachable: true };
-const UNMARKED: TagStatus = { type: "standing", last: 0, gone: 0, stale: 0 };
+const UNMARKED: TagStatus = {
+  type: "standing",
+  last: 0,
+  gone: 0,
+  stale: 0,
+  goneTime: 0,
+  staleTime: 0,
+};
 
 /**
  * Stores entries that expire or become stale when their tags are revalidated. The keyspace is

@@ -27,7 +27,7 @@ interface Mark {
   readonly stale: number;
   /** When the stale versions expire. */
   readonly goesAt: number;
-  /** When the revalidations numbered `gone` and `stale` happened. 0.4.0 does not record them. */
+  /** When the revalidations numbered `gone` and `stale` happened. 0.4.0 did not record them. */
   readonly goneTime?: number | undefined;
   readonly staleTime?: number | undefined;
 }
@@ -38,7 +38,7 @@ interface Marks {
   last: number;
   /** Replaces evicted marks: lower versions are expired regardless of their tags. */
   floor: number;
-  /** When the revalidation numbered `floor` happened. 0.4.0 does not record it. */
+  /** When the revalidation numbered `floor` happened. 0.4.0 did not record it. */
   floorTime?: number;
   readonly tags: Map<string, Mark>;
 }
@@ -57,10 +57,10 @@ export interface TagStatus {
   readonly stale: number;
   /**
    * Content computed before these times is expired or stale. They serve prerendered pages, which
-   * have no version. A leader of 0.4.0 omits them.
+   * have no version.
    */
-  readonly goneTime?: number;
-  readonly staleTime?: number;
+  readonly goneTime: number;
+  readonly staleTime: number;
 }
 
 /** About 5 MiB of marks. Beyond that, the oldest is evicted and the floor raised. */

@@ -20,8 +20,6 @@ export interface Heartbeat {
   readonly lease: number;
   /** The visits, oldest record first. */
   readonly statements: readonly VisitRecord[];
-  /** Without it, a leader of 0.4.0 gives a large room no TTL. */
-  readonly allowsTtl?: true;
 }
 
 /** A visit record with its creation time. A member's latest record wins. */

@@ -144,8 +144,7 @@ export class Presence<Data extends object = Record<string, unknown>> {
   }
 
   private startHeartbeats(room: string): RoomSenders {
-    const send = (message: Heartbeat) =>
-      this.keyspace.command(room, { ...message, allowsTtl: true });
+    const send = (message: Heartbeat) => this.keyspace.command(room, message);
     const follow = (operation: string, sent: Promise<void>) =>
       this.keyspace.traceWrite(operation, () => this.keyspace.beforeClose(sent));
     const senders = new RoomSenders(

@@ -40,8 +40,6 @@ export const TERMINAL_CODES: ReadonlySet<string> = new Set([
   "NO_SUCH_KEYSPACE",
 ]);
 
-/** The feature level from which every leader knows the inbox keys of ids, and renumbered jobs. */
-const QUEUE_LEVEL = 4;
 /** The pause after a failure to pack. */
 const PACKING_RETRY_MS = 1_000;
 /** A batch of reads covers the keys of one move. */
@@ -59,11 +57,6 @@ export class QueueConnection {
   constructor(kv: Transactor, keyspace: QueueKeyspace) {
     this.kv = kv;
     this.keyspace = keyspace;
-  }
-
-  /** Whether no member runs 0.4.0. */
-  get isUpgraded(): boolean {
-    return this.keyspace.hasFeatureLevel(QUEUE_LEVEL);
   }
 
   /** Validates and encodes a job. @throws `INVALID_OPTION` or `DATA_CLONE` */

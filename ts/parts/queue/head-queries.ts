@@ -129,7 +129,7 @@ export function viewOf(state: QueueState, request: ViewRequest, now: number): He
     hasDueJobs: delayed !== null && rankOf(delayed) <= now,
     hasArchivedWaiting: (archive?.counts.waiting ?? 0) > 0,
     hasPages: archive?.hasPages === true,
-    hasUnplacedJobs: state.renumbersFrom !== undefined && countUpTo(state, "later", now, 1) > 0,
+    hasUnplacedJobs: countUpTo(state, "later", now, 1) > 0,
     lacksRoom: lacksRoom(state),
     idsVersion: archive?.idsVersion ?? 0,
     deadNext,

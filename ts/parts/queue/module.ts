@@ -87,7 +87,7 @@ export interface JobOutcomes {
   readonly done: readonly Completion[];
   readonly failed: readonly FailedAttempt[];
   readonly back: readonly Return[];
-  /** Answers a recall with the leases whose other jobs have started. Workers of 0.4.0 omit it. */
+  /** Answers a recall with the leases whose other jobs have started. */
   readonly started?: readonly number[];
 }
 
@@ -100,8 +100,8 @@ export interface IdCheck {
 }
 
 interface FromCaller {
-  /** Whether no member runs 0.4.0. A caller of 0.4.0 omits it. */
-  readonly renumbers?: boolean;
+  /** Without it, a leader of 0.5.0 gives returning jobs no new numbers. */
+  readonly renumbers?: true;
 }
 
 /** Adds jobs. Returns an `AddResult`. */
@@ -133,13 +133,13 @@ interface ExpireCommand {
   readonly skipsRestore?: true;
   /** See `requestTurn`. */
   readonly turn?: TurnRequest;
-  /** See `startDrain` and `requestRecall`. A leader of 0.4.0 ignores them, and answers `null`. */
+  /** See `startDrain` and `requestRecall`. */
   readonly startsDrain?: true;
   readonly recall?: RecallRequest;
 }
 
 interface FromWorker {
-  /** The worker's name. Without it, a leader of 0.4.0 enforces timeouts too. */
+  /** The worker's name. */
   readonly worker?: string;
 }
 
@@ -171,7 +171,7 @@ type HeadCommand =
       readonly canWait?: true;
       /** `"before"` a recall of prefetched jobs, and afterwards the token that this returned. */
       readonly recall?: "before" | number | undefined;
-      /** Limits the edit to this job in this state. A leader of 0.4.0 ignores it. */
+      /** Limits the edit to this job in this state. */
       readonly seen?: SeenJob | undefined;
     }
   /** See `drain` and `setLimits`. */
@@ -230,7 +230,7 @@ export interface WorkResult extends Assignment {
 
 /**
  * Queries on the head for the polling delay, job counts, its dead letters or a view, and on other
- * keys for their value or summary. Leaders of 0.4.0 need `dead` in a view.
+ * keys for their value or summary. Leaders need `dead` in a view.
  */
 export type QueueQuery =
   | "wait"
@@ -252,8 +252,6 @@ const OPERATOR_COMMANDS = '{"type":"pause","isPaused":true}, or raft-kv queue';
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 200;
 const IDLE_TIME_DIVISOR = 4;
-/** For this long after a caller of 0.4.0 has added or leased jobs, it may look them up. */
-const OLD_CALLER_MS = 3_600_000;
 
 /** The queue module. `archive/keys.ts` lists its keys. */
 export const queueModule: ValuePerKey<
@@ -407,11 +405,6 @@ function headCommand(state: QueueState, command: HeadCommand, now: number): unkn
   }
 }
 
-function noteCaller(state: QueueState, { renumbers }: FromCaller, now: number): void {
-  if (renumbers === undefined) state.renumbersFrom = now + OLD_CALLER_MS;
-  else if (renumbers) state.renumbersFrom ??= 0;
-}
-
 function expire(state: QueueState, command: ExpireCommand, now: number): number | null {
   const { turn, startsDrain, recall } = command;
   promoteDue(state, now);
@@ -436,8 +429,6 @@ function work(state: QueueState, command: WorkCommand, now: number): WorkResult 
   const [token, jobs] = leaseWithinLimits(state, request, now, (count) =>
     leaseJobs(state, count, lease, now),
   );
-  // An unchanged head lets an interrupted restore be repeated.
-  if (jobs.length > 0) noteCaller(state, command, now);
   if (jobs.length > 0 && startsWithin !== undefined) noteSlowLease(state, token, startsWithin);
   const { isPaused, hasObjects, limiter, cancelledNext: cancelled, recalled } = state;
   const tasks = { hasTask: assignTask(state, now), hasObjects };
@@ -460,7 +451,6 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
     return null;
   }
   state.addedAt = now;
-  noteCaller(state, command, now);
   promoteDue(state, now);
   if (!check?.taken.length) return jobs.map((job) => add(state, job, now));
   const taken = new Set<string | null>(check.taken);

@@ -265,7 +265,6 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
       lease,
       log: this.log,
       cancellations: store.cancellations,
-      isUpgraded: () => store.isUpgraded,
       command: <Answer>(command: QueueCommand) => store.command<Answer>(command),
       flushAdds: () => this.flush(),
       untilWork: (signal: AbortSignal, waiter?: string) => store.untilWork(signal, waiter),

@@ -1,9 +1,8 @@
 /** A caller's side of a recall; see `recall.ts`. */
-import { pause } from "../../base/flow/deadline.ts";
 import { HEAD_KEY } from "./archive/keys.ts";
 import type { Cancellations } from "./cancellations.ts";
 import type { QueueConnection } from "./connection.ts";
-import type { HeadView, QueueCounts } from "./head-queries.ts";
+import type { HeadView } from "./head-queries.ts";
 import type { RecallRequest } from "./recall.ts";
 
 /** A worker starts no prefetched job after holding it for this long. */
@@ -38,7 +37,6 @@ export class Recaller {
 
   private async run(): Promise<void> {
     const token = await this.request("start");
-    if (token === null) return this.outwaitPrefetches();
     if (token === 0) return;
     const since = performance.now();
     const interval = (view: unknown) => {
@@ -60,13 +58,7 @@ export class Recaller {
     if (isOpen(view)) await this.request({ givesUpOn: token });
   }
 
-  /** A leader of 0.4.0 recalls nothing. The margin is for replies that are still in flight. */
-  private async outwaitPrefetches(): Promise<void> {
-    const counts = await this.connection.query<QueueCounts>("counts");
-    if (counts?.active) await pause(1.5 * PREFETCH_TIMEOUT_MS);
-  }
-
-  private request(recall: RecallRequest): Promise<number | null> {
+  private request(recall: RecallRequest): Promise<number> {
     return this.connection.command({ type: "expire", recall });
   }
 }

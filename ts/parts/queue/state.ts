@@ -191,8 +191,6 @@ export interface QueueState {
   paged: number;
   pageFrom: number;
   pageNext: number;
-  /** Unused, but a leader of 0.4.0 increments it. */
-  removals: number;
   /** The last fencing token issued. */
   token: number;
   readonly leases: Map<number, Lease>;
@@ -210,8 +208,6 @@ export interface QueueState {
   /** The milliseconds that a recall waits for each lease of a worker on a slow link. */
   slowLeases?: (readonly [token: number, startsWithin: number])[];
   drained?: DrainMark;
-  /** From when returning jobs get new numbers. Under 0.4.0, no process finds them in the archive. */
-  renumbersFrom?: number;
   /** How many ids of completed jobs have been removed. */
   freedIds?: number;
   limiter?: Limiter | undefined;
@@ -327,7 +323,6 @@ export function emptyQueue(now: number): QueueState {
     paged: 0,
     pageFrom: 1,
     pageNext: 1,
-    removals: 0,
     token: 0,
     leases: new Map(),
     isPaused: false,

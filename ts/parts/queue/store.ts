@@ -239,7 +239,7 @@ export class QueueStore extends QueueConnection {
       type: "add",
       jobs,
       isAgain,
-      renumbers: this.isUpgraded,
+      renumbers: true,
       ...(check && { check }),
     } as const;
     const result = await this.command<AddResult>(command);

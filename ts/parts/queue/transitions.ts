@@ -228,9 +228,8 @@ function takePlace(state: QueueState, job: number, now: number): number {
   const { jobs, later, active, dead, archive, drained } = state;
   const others = jobs - later - active - dead - 1 + (archive?.counts.waiting ?? 0);
   const isDraining = drained !== undefined && job < drained.before && now < drained.until;
-  const renumbers = now >= (state.renumbersFrom ?? Number.POSITIVE_INFINITY);
   let number = job;
-  if (renumbers && others > 0 && job < state.next - 1 && !isDraining) {
+  if (others > 0 && job < state.next - 1 && !isDraining) {
     const record = recordOf(state, job) as JobRecord;
     const id = customIdOf(record);
     drop(state, job);

@@ -36,8 +36,6 @@ export interface WorkerPorts {
   readonly lease: number;
   readonly log: FailureLog;
   readonly cancellations: Cancellations;
-  /** Whether no member runs 0.4.0. */
-  isUpgraded(): boolean;
   command<Answer>(command: QueueCommand): Promise<Answer>;
   /** Sends the adds that this process has batched. */
   flushAdds(): void;
@@ -236,7 +234,7 @@ export class QueueWorker<Data = unknown>
         lease,
         worker,
         isClosing,
-        renumbers: this.ports.isUpgraded(),
+        renumbers: true as const,
         ...(startsWithin > RECALL_TIMEOUT_MS && { startsWithin }),
       };
       result = await this.ports.command<WorkResult>({ type: "work", ends: report, ...request });
@@ -250,7 +248,7 @@ export class QueueWorker<Data = unknown>
       this.isLimited = result.isLimited;
       if (result.jobs.length > 0) this.take(result, requestedAt, startsWithin);
       this.ports.cancellations.seen(result.cancelled ?? 0);
-      // A caller or leader of 0.4.0 recalls nothing when it pauses.
+      // A bare `pause` command, as from the CLI's `command`, recalls nothing.
       if (result.isPaused) this.returnPrefetched();
       if (ends.events.length > 0) this.events.emit(ends.events, result.ignored);
       const maintenance = this.ports.maintain(result);

@@ -18,10 +18,7 @@ export interface Limit {
   readonly algorithm?: "fixed window" | "sliding window" | "token bucket" | undefined;
 }
 
-/**
- * One limit's state: its expiry time, then algorithm-specific numbers. A string would be cheaper,
- * but 0.4.0 could not read it.
- */
+/** One limit's state: its expiry time, then algorithm-specific numbers. */
 type Count = [endsAt: number, ...others: number[]];
 
 /** A key's counts, by algorithm and period. */

@@ -59,11 +59,6 @@ export function isDataDirRejected(error: unknown): error is RaftKVError {
   return DIRECTORY_REFUSED.includes(Object(error.cause).code);
 }
 
-/** Whether a handshake failed because one side's release is too old for the other. */
-export function isMemberTooOld(error: unknown): boolean {
-  return error instanceof RaftKVError && Object(error.cause).code === "MEMBER_TOO_OLD";
-}
-
 /** Whether the engine reported corrupted data. */
 export function isUnreadable(error: unknown): boolean {
   return error instanceof RaftKVError && Object(error.cause).code === "DATA_CORRUPTED";

@@ -12,8 +12,8 @@ export type PackedResult =
   | readonly [2, RefusalCode, string, number | undefined];
 
 /**
- * A packed result that may include the callback's exception. Its properties come separately,
- * because 0.4.0 accepts only its strings.
+ * A packed result that may include the callback's exception. Its properties come separately
+ * from its strings.
  */
 export type PackedAnswer =
   | PackedResult

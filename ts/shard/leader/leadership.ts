@@ -126,7 +126,6 @@ export class Leadership {
     this.puts = new PutGate({
       engine,
       group,
-      features: context.ids.features,
       isEligible: context.mayAllowPuts,
       isBusy: () => this.bulk.isBlocking || !this.transactions.isIdle,
       barrier: (onResult) =>

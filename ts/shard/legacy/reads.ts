@@ -17,7 +17,7 @@ import type { ShardState } from "./state.ts";
 import { type Copying, type HandedOver, statusImage } from "./status.ts";
 import { rejected } from "./transfer.ts";
 
-/** Serves a transfer's read. Only 0.4.0 sends others, and it retries them on the native shard. */
+/** Serves a transfer's read. Any other is told to retry on the native shard. */
 export function answerRead(state: ShardState, request: unknown): ShardReadReply | Refusal {
   if (!isRequest(request)) return rejected(state, "no read");
   const read = request as ShardRead;

@@ -20,7 +20,7 @@ export class TermChecks {
     this.readers = indexes.map((index) => new TermReader(index));
   }
 
-  /** The refusal for a key's next value, or `null`. A caller of 0.4.0 reports a failed command. */
+  /** The refusal for a key's next value, or `null`. */
   check(key: unknown, value: unknown): Refusal | null {
     for (const reader of this.readers) {
       const invalid = reader.check(value);

@@ -29,7 +29,7 @@ export function isClearDenied({ code, message }: Refusal): boolean {
 
 const IDS_FULL_PREFIX = "the shard has no room for another id";
 
-/** The refusal for a new idempotency key. A caller of 0.4.0 reports it as a failed command. */
+/** The refusal for a new idempotency key. */
 export function idsFull(node: string, bytesMax: number): Refusal {
   const message =
     `${IDS_FULL_PREFIX}, because the ids on ${node} have used its budget of ` +

@@ -43,7 +43,7 @@ export interface ConflictRule {
   readonly overwrite: boolean;
   /** Skips such keys without asking the module, and writes the others. */
   readonly keepExisting?: boolean | undefined;
-  /** With `overwrite`: an expired entry deletes its key. A leader of 0.4.0 would ignore this. */
+  /** With `overwrite`: an expired entry deletes its key. */
   readonly exact?: boolean | undefined;
 }
 
@@ -53,7 +53,6 @@ export type ShardCommand =
   | ({ readonly type: "place"; readonly entries: Uint8Array } & ConflictRule)
   /** `place` for entries that were uploaded to the leader's spool. */
   | ({ readonly type: "placeSpooled"; readonly id: string; readonly length: number } & ConflictRule)
-  /** `bounds` needs feature level 4, because 0.4.0 would ignore it. */
   | ({
       readonly type: "allWithin";
       readonly argument: unknown;
@@ -64,7 +63,7 @@ export type ShardCommand =
       readonly type: "begin";
       readonly transfer: number;
       readonly to: number;
-      /** Lets the sender's limit on tombstones grow with its keys. Needs feature level 4. */
+      /** Lets the sender's limit on tombstones grow with its keys. */
       readonly isLarge?: true;
     } & HashRange)
   | { readonly type: "install"; readonly transfer: number; readonly entries: Uint8Array }
@@ -97,8 +96,8 @@ export type ShardReply =
   /** To `all`: on how many keys it took effect, and on how many the callback failed. */
   | { readonly type: "applied"; readonly keys: number; readonly failed: number }
   /**
-   * To `allWithin`: it ran on the keys with hashes from the range's start to below `end`. A leader
-   * of 0.4.0 sends no `counts`.
+   * To `allWithin`: it ran on the keys with hashes from the range's start to below `end`. A legacy
+   * shard, which only replays the command, has no `counts`.
    */
   | { readonly type: "covered"; readonly end: number; readonly counts?: BulkCounts }
   | PlacedReply;
@@ -275,18 +274,18 @@ export function isEveryKey({ lower, upper }: KeyBounds): boolean {
 
 /** The keys within bounds whose hashes are in a range. */
 export interface KeySelection extends HashRange, KeyBounds {
-  /** The number of the declared index whose entries the bounds select. Needs feature level 4. */
+  /** The number of the declared index whose entries the bounds select. */
   readonly index?: number | undefined;
 }
 
-/** Counts the first keys of a selection. The shard must own `start`. Needs feature level 3. */
+/** Counts the first keys of a selection. The shard must own `start`. */
 export interface CountRead extends KeySelection {
   readonly type: "count";
   /** With 0, the reply only says where the first key is. */
   readonly limit: number;
 }
 
-/** Deletes the first keys of a selection that the shard owns. Needs feature level 3. */
+/** Deletes the first keys of a selection that the shard owns. */
 export interface ClearCommand extends KeySelection {
   readonly type: "clear";
   /**

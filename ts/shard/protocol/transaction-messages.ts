@@ -17,7 +17,7 @@ export type Participant = readonly [keyspace: number, hash: number, position: nu
 
 /**
  * A command or query with its encoded argument. With `isRestore`, the argument is a backup entry
- * that replaces the key. Only members may send that, and it needs feature level 4.
+ * that replaces the key. Only members may send that.
  */
 export type Operation = readonly [isCommand: boolean, argument: Uint8Array, isRestore?: true];
 
@@ -100,8 +100,8 @@ export interface PrepareRequest extends KeyedOptions {
   readonly keys: readonly KeyPlan[];
   /** Whether to queue for other attempts' locks, which could deadlock parallel prepares. */
   readonly waits: boolean;
-  /** The coordinator passes the reply's `gains` to the home shard. Clients of 0.4.0 do not. */
-  readonly relaysGains?: boolean;
+  /** Tells a leader of 0.5.0 that the coordinator passes the reply's `gains` to the home shard. */
+  readonly relaysGains?: true;
 }
 
 /** Commits the attempt on its home shard. */

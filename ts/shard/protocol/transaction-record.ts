@@ -9,7 +9,7 @@ export interface TransactionRecord {
   /** Identifies an atomic operation's calls. Empty for an interactive transaction. */
   readonly checksum: string;
   readonly result: unknown;
-  /** The keys that it wrote, by which a restore knows whether it undid them. 0.4.0 omits this. */
+  /** The keys that it wrote, by which a restore knows whether it undid them. Not stored by 0.4.0. */
   readonly written?: readonly RecordedKey[];
   /** Instead, if it wrote none: the keys that it read. It may decide otherwise once one is restored. */
   readonly read?: readonly RecordedKey[];

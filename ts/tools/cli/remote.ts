@@ -15,7 +15,6 @@ import type {
   RestoreTarget,
   TargetKeyspace,
 } from "../../admin/backup-file/ports.ts";
-import { needsUpgrade } from "../../admin/backup-file/restore-scope.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { chunksOf } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";
@@ -50,7 +49,7 @@ export class RemoteCluster implements BackupSource {
 
   async describe({ withGroups = true } = {}): Promise<ClusterDescription> {
     const cluster = await this.call<ClusterDescription>("backup/describe", { withGroups });
-    if (cluster.needsCut === undefined) throw outdatedError(this.server.address);
+    if (cluster.servesIds !== true) throw outdatedError(this.server.address);
     return cluster;
   }
 
@@ -63,8 +62,7 @@ export class RemoteCluster implements BackupSource {
   }
 
   next(reading: string, pieces = 1): Promise<ChunkBatch | null> {
-    // 0.4.0 sends a large chunk only with `acceptsLarge`.
-    return this.call("backup/next", { reading, pieces, acceptsLarge: true });
+    return this.call("backup/next", { reading, pieces });
   }
 
   async close(reading: string): Promise<void> {
@@ -79,23 +77,8 @@ export class RemoteCluster implements BackupSource {
   get target(): RestoreTarget {
     return {
       source: this,
-      inspect: async (keyspaces) => {
-        type Inspected = { readonly keyspaces: readonly TargetKeyspace[] };
-        const inspected = await this.call<Inspected>("restore/inspect", { keyspaces }).catch(
-          (error: unknown) => {
-            // A node of 0.4.0 lacks the route.
-            const isOld = error instanceof RaftKVError && error.code === "NOT_FOUND";
-            throw isOld ? needsUpgrade([this.server.address]) : error;
-          },
-        );
-        return inspected.keyspaces;
-      },
-      begin: async (keyspaces: readonly KeyspaceDescription[]) => {
-        type Begun = { readonly keyspaces?: readonly TargetKeyspace[] };
-        const begun = await this.call<Begun>("restore/begin", { keyspaces });
-        if (begun.keyspaces?.every(({ canHold }) => canHold)) return begun.keyspaces;
-        throw outdatedError(this.server.address);
-      },
+      inspect: (keyspaces) => this.register("restore/inspect", keyspaces),
+      begin: (keyspaces) => this.register("restore/begin", keyspaces),
       hold: (keyspaces, by) => this.call("restore/hold", { keyspaces, by }),
       release: (keyspaces, by) =>
         this.call("restore/release", { keyspaces, by }, this.cleanupSignal()),
@@ -109,6 +92,15 @@ export class RemoteCluster implements BackupSource {
       },
       place: (keyspace, entries, rule) => this.send("restore/place", keyspace, entries, rule),
     };
+  }
+
+  private async register(
+    operation: string,
+    keyspaces: readonly KeyspaceDescription[],
+  ): Promise<readonly TargetKeyspace[]> {
+    // Refuses a node from before 0.5.0, before anything has changed.
+    await this.describe();
+    return (await this.call<{ keyspaces: TargetKeyspace[] }>(operation, { keyspaces })).keyspaces;
   }
 
   private async send(

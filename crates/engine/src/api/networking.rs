@@ -80,13 +80,6 @@ impl Engine {
         nodes.map_or_else(Vec::new, |nodes| nodes.transport().disconnected_nodes())
     }
 
-    /// Refuses these members until they run 0.5.0 or later. Replaces the previous list.
-    pub fn refuse_outdated(&self, outdated: &[u64]) {
-        if let Some(nodes) = self.0.nodes.get() {
-            nodes.transport().refuse_outdated(outdated);
-        }
-    }
-
     /// For tests: blocks outgoing streams to `to` and incoming streams from `from`, replacing any
     /// earlier partition.
     pub fn cut_off(&self, to: &[u64], from: &[u64]) -> Result<(), EngineError> {

@@ -49,7 +49,7 @@ pub(crate) const ADDRESS_BYTES: usize = 8;
 pub(crate) enum Outcome {
     /// Applied. Carries the leader's results if requested.
     Applied(Bytes),
-    /// Applied as puts. Carries their answers. Senders of 0.4.0 send no puts.
+    /// Applied as puts. Carries their answers.
     Puts(Bytes),
     /// Not proposed. Carries a leader hint, or 0.
     NotLeader(u64),

@@ -145,7 +145,7 @@ fn open_store(directory: &Path, size: StagingSize) -> Result<DirectoryStore, Jou
     let mark = directory.join("acknowledged");
     let staging = directory.join("front");
     if format > Some(WITHOUT_STAGING) {
-        // First, because recovery may already write what releases before 0.4.0 cannot read.
+        // First, because recovery may already write what releases before 0.5.0 cannot read.
         directory_format::raise(directory, BASE_FORMAT)?;
         let log_store = SledStore::open(directory, MarkFile::open(&mark)?)?;
         return StagedStore::open(log_store, DiskFile::open(&staging)?, size);

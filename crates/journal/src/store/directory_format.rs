@@ -15,11 +15,11 @@ const DIRECTORY_FORMAT_VERSION: u32 = 10;
 /// Has no staging file.
 pub(super) const WITHOUT_STAGING: u32 = 1;
 
-/// The format that a directory gets when it is opened: that of 0.4.0.
-pub(super) const BASE_FORMAT: u32 = 9;
+/// The format that a directory gets when it is opened: that of 0.5.0.
+pub(super) const BASE_FORMAT: u32 = 10;
 
 /// The feature level of [`BASE_FORMAT`]. Each further level has the next format.
-const BASE_LEVEL: u32 = 3;
+const BASE_LEVEL: u32 = 4;
 
 /// The format that keeps out releases below a feature level, if this release has that level.
 pub(crate) fn format_of_level(level: u32) -> Option<u32> {

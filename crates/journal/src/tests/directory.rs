@@ -78,7 +78,7 @@ fn a_format_1_directory_gains_a_staging_file() {
         append_durably(&journal, 1, index, 1, 10);
         journal.close().unwrap();
         let format = std::fs::read_to_string(data.join("format")).unwrap();
-        assert_eq!(format, "9\n", "older programs refuse it");
+        assert_eq!(format, "10\n", "older programs refuse it");
     }
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert_eq!(journal.group(1).state().next_index, 5);
@@ -91,19 +91,16 @@ fn opening_raises_an_older_format_and_keeps_that_of_a_feature_level() {
     let format = || std::fs::read_to_string(&path).unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
     append_durably(&journal, 1, 0, 3, 10);
-    assert_eq!(format(), "9\n");
+    assert_eq!(format(), "10\n");
     journal.close().unwrap();
 
     std::fs::write(&path, "2\n").unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
-    assert_eq!(format(), "9\n");
-    for level in [0, 2, 5, u32::MAX] {
+    assert_eq!(format(), "10\n");
+    for level in [0, 3, 5, u32::MAX] {
         assert!(journal.require_feature_level(level).is_err());
     }
-    for level in [4, 3] {
-        journal.require_feature_level(level).unwrap();
-        assert_eq!(format(), "10\n");
-    }
+    journal.require_feature_level(4).unwrap();
     journal.close().unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert_eq!(journal.group(1).state().next_index, 3);

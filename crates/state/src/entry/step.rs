@@ -42,7 +42,7 @@ pub enum Step<'a> {
     Expect(Transfer),
     /// Sender: starts recording tombstones for the range.
     Begin(Transfer),
-    /// Like `Begin`, with a limit on tombstones that grows with the shard. Needs feature level 4.
+    /// Like `Begin`, with a limit on tombstones that grows with the shard.
     BeginLarge(Transfer),
     /// Receiver: adds copied keys to the buffer.
     Install {

@@ -8,12 +8,12 @@ use crate::limits::{ADDRESS_BYTES_MAX, CLUSTER_NAME_BYTES_MAX, PROTOCOL_MAX, PRO
 use crate::names::{NodeName, is_same_cluster_name};
 use crate::options::Identity;
 
-/// What to do about a peer from before 0.4.0.
-const UPGRADE_ADVICE: &str = "Rolling upgrades work only from raft-kv 0.4.0: stop all nodes, \
+/// What to do about a peer from before 0.5.0.
+const UPGRADE_ADVICE: &str = "Rolling upgrades work only from raft-kv 0.5.0: stop all nodes, \
     then start them with the new release. See docs/operations/upgrades.md";
 
-/// How 0.1.0 and 0.2.0 (format 5) end their refusal, which has no advice.
-const PROTOCOL_1_REFUSAL_END: &str = " 1 to 1";
+/// How the releases up to 0.4.0 end their refusal, which has no advice.
+const OUTDATED_REFUSAL_ENDS: [&str; 2] = [" 1 to 1", " 2 to 2"];
 
 /// A peer's identity, as stated in its hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,13 +162,6 @@ fn no_common_protocol(hello: &wire::Hello, them: &str, us: &str) -> Refusal {
     Refusal::ours(RefusalReason::NoCommonVersion, text)
 }
 
-/// Refuses a member that the cluster lists with a release before 0.4.0.
-pub(crate) fn outdated_member(peer: &PeerIdentity) -> Refusal {
-    let (name, address) = (NodeName(peer.node), &peer.address);
-    let text = format!("{name} at {address} has not been upgraded. {UPGRADE_ADVICE}");
-    Refusal::ours(RefusalReason::NoCommonVersion, text)
-}
-
 pub(crate) fn refusal_to_wire(refusal: &Refusal) -> wire::Refusal {
     wire::Refusal {
         reason: refusal.reason as u32,
@@ -179,7 +172,8 @@ pub(crate) fn refusal_to_wire(refusal: &Refusal) -> wire::Refusal {
 pub(crate) fn refusal_from_wire(refusal: wire::Refusal) -> Refusal {
     let reason = RefusalReason::from_number(refusal.reason);
     let mut text = crate::error::truncate_text(&refusal.text).to_owned();
-    if reason == RefusalReason::NoCommonVersion && text.ends_with(PROTOCOL_1_REFUSAL_END) {
+    let is_outdated = OUTDATED_REFUSAL_ENDS.iter().any(|end| text.ends_with(end));
+    if reason == RefusalReason::NoCommonVersion && is_outdated {
         text = format!("{text}. {UPGRADE_ADVICE}");
     }
     Refusal {

@@ -12,7 +12,7 @@ mod window;
 pub(crate) mod wire;
 
 pub use hello::PeerIdentity;
-pub(crate) use hello::{LocalIdentity, outdated_member, refusal_from_wire, refusal_to_wire};
+pub(crate) use hello::{LocalIdentity, refusal_from_wire, refusal_to_wire};
 pub use message::{
     AppendRequest, AppendResponse, LogId, Note, Request, Response, TransferRequest, Vote,
     VoteRequest, VoteResponse,

@@ -22,8 +22,8 @@ use super::process::Process;
 use crate::connecting::Connector;
 use crate::error::{CallError, Refusal, RefusalReason};
 use crate::handler::{Handler, PeerState};
-use crate::limits::{IDLE_PING_INTERVAL_MAX, PROTOCOL_MIN};
-use crate::messages::{LocalIdentity, Outbox, PeerIdentity, outdated_member, wire};
+use crate::limits::IDLE_PING_INTERVAL_MAX;
+use crate::messages::{LocalIdentity, Outbox, PeerIdentity, wire};
 use crate::names::{NodeName, is_client};
 use crate::options::TransportOptions;
 use crate::statistics::Counters;
@@ -82,8 +82,6 @@ pub(crate) struct Core {
     nodes: Mutex<Nodes>,
     /// Nodes that were declared lost and are always refused.
     lost: RwLock<FxHashSet<u64>>,
-    /// Nodes that are refused for as long as they speak nothing above [`PROTOCOL_MIN`].
-    outdated: RwLock<FxHashSet<u64>>,
     pub partitions: Partitions,
 }
 
@@ -122,7 +120,6 @@ impl Core {
             log: tracing::dispatcher::get_default(Dispatch::clone),
             nodes: Mutex::new(Nodes::default()),
             lost: RwLock::default(),
-            outdated: RwLock::default(),
             partitions: Partitions::default(),
         })
     }
@@ -180,9 +177,6 @@ impl Core {
                 hello.address
             );
             return Err(Refusal::ours(RefusalReason::LostNode, text));
-        }
-        if peer.protocol == PROTOCOL_MIN && self.outdated.read().contains(&peer.node) {
-            return Err(outdated_member(&peer));
         }
         if peer.cluster == 0 || self.cluster() == 0 {
             return Ok(peer);
@@ -341,26 +335,6 @@ impl Core {
         self.lost.write().extend(nodes);
         // Existing streams are not validated again, so close them.
         nodes.iter().for_each(|node| self.forget(*node));
-    }
-
-    /// Replaces the set of outdated nodes, and closes the streams that it would not admit.
-    pub(crate) fn refuse_outdated(self: &Arc<Self>, outdated: &[u64]) {
-        const REASON: &str = "the node has not been upgraded";
-        *self.outdated.write() = outdated.iter().copied().collect();
-        for node in outdated {
-            let nodes = self.nodes.lock();
-            let known = nodes.known.get(node);
-            let process = known.and_then(|known| known.process.as_ref());
-            if process.is_none_or(|process| process.protocol_max > PROTOCOL_MIN) {
-                continue;
-            }
-            let channel = known.and_then(|known| known.channel.clone());
-            drop(nodes);
-            self.close_inbound(|accepted| accepted == *node, REASON);
-            if let Some(channel) = channel {
-                channel.cut(self, REASON);
-            }
-        }
     }
 
     /// Closes a node's streams and discards its state.

@@ -17,7 +17,6 @@ pub(crate) struct Process {
     pub incarnation: u64,
     instance: u64,
     pub address: Arc<str>,
-    pub protocol_max: u32,
 }
 
 impl Process {
@@ -26,7 +25,6 @@ impl Process {
             incarnation: hello.incarnation,
             instance: hello.instance,
             address: hello.address.as_str().into(),
-            protocol_max: hello.protocol_max,
         }
     }
 

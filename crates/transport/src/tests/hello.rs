@@ -112,18 +112,20 @@ fn protocol_version_ranges_must_overlap() {
 }
 
 #[test]
-fn both_sides_explain_how_to_upgrade_a_peer_of_protocol_1() {
-    let mut hello = local_identity(2).hello(1);
-    (hello.protocol_min, hello.protocol_max) = (1, 1);
-    let ours = local_identity(1).validate(&hello, 0).unwrap_err();
-    let theirs = crate::messages::refusal_from_wire(wire::Refusal {
-        reason: RefusalReason::NoCommonVersion as u32,
-        text: "node-1 at a:1 speaks protocol 2 to 2, node-2 at b:1 1 to 1".to_owned(),
-    });
-    let passed_on = crate::messages::refusal_from_wire(crate::messages::refusal_to_wire(&ours));
-    for refusal in [ours, theirs, passed_on] {
-        assert_eq!(refusal.reason, RefusalReason::NoCommonVersion);
-        assert_eq!(refusal.text.matches("stop all nodes").count(), 1);
+fn both_sides_explain_how_to_upgrade_an_outdated_peer() {
+    for old in 1..PROTOCOL_MIN {
+        let mut hello = local_identity(2).hello(1);
+        (hello.protocol_min, hello.protocol_max) = (old, old);
+        let ours = local_identity(1).validate(&hello, 0).unwrap_err();
+        let theirs = crate::messages::refusal_from_wire(wire::Refusal {
+            reason: RefusalReason::NoCommonVersion as u32,
+            text: format!("node-1 at a:1 speaks protocol 3 to 4, node-2 at b:1 {old} to {old}"),
+        });
+        let passed_on = crate::messages::refusal_from_wire(crate::messages::refusal_to_wire(&ours));
+        for refusal in [ours, theirs, passed_on] {
+            assert_eq!(refusal.reason, RefusalReason::NoCommonVersion);
+            assert_eq!(refusal.text.matches("stop all nodes").count(), 1);
+        }
     }
 }
 

@@ -85,24 +85,17 @@ async fn a_client_without_a_common_version_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_outdated_member_is_disconnected_and_refused_until_it_is_upgraded() {
+async fn a_peer_from_before_the_previous_release_is_refused() {
     let (transport, _) = node();
-    let old = || vec![hello(|hello| hello.protocol_max = PROTOCOL_MIN)];
-    // The stream ends only because the member is declared outdated while it is open.
-    let declare = |_: &[wire::Frame]| {
-        transport.refuse_outdated(&[2]);
-        false
+    let speaking = |protocol| {
+        vec![hello(|hello| {
+            (hello.protocol_min, hello.protocol_max) = (2, protocol);
+        })]
     };
-    assert!(
-        exchange(&transport, old(), declare).await[0]
-            .hello
-            .is_some()
-    );
-    let answers = exchange(&transport, old(), |_| false).await;
+    let answers = exchange(&transport, speaking(PROTOCOL_MIN - 1), |_| false).await;
     assert_eq!(refusal(&answers), Some(RefusalReason::NoCommonVersion));
 
-    let upgraded = vec![hello(|hello| hello.incarnation += 1)];
-    let answers = exchange(&transport, upgraded, |_| true).await;
+    let answers = exchange(&transport, speaking(PROTOCOL_MIN), |_| true).await;
     assert!(answers[0].hello.is_some() && refusal(&answers).is_none());
 }
 

@@ -1,8 +1,6 @@
 /** An error thrown by a module reaches the caller, on any node, as a copy in `cause`. */
 import { expect, it } from "vitest";
 import { THROWN_MESSAGE_CHARACTERS_MAX } from "../../../../ts/base/limits.ts";
-import { Refusal } from "../../../../ts/replica/machine/machine.ts";
-import { packAnswer } from "../../../../ts/replica/machine/result.ts";
 import {
   THROWN_DETAILS_BYTES_MAX,
   THROWN_STACK_CHARACTERS_MAX,
@@ -128,11 +126,6 @@ it("failed commands and queries of a keyspace carry the thrown value as their ca
   const carts = await node.kv.openKeyspace("carts", module, null, { maxShards: 1 });
   await expectCauses((arg) => carts.command("key", arg));
   await expectCauses((arg) => node.kv.atomic().command(carts, "key", arg).commit());
-});
-
-it("a node of 0.4.0 finds the three strings that it expects in an answer", () => {
-  const packed = packAnswer(new Refusal("COMMAND_FAILED", "failed", undefined, thrown.own?.()));
-  expect(packed[4]).toEqual(["OutOfStock", "no lamps left", expect.any(String)]);
 });
 
 it("an error for an invalid return value has no cause", async () => {

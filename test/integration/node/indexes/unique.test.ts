@@ -233,17 +233,7 @@ describe("on three members", () => {
     expect((await users.at("hot").get())?.log).toEqual(emails.filter((it) => it !== "kept@"));
   });
 
-  it("checks the transactions of a coordinator that relays no terms, as in 0.4.0", async () => {
-    const { send } = TransactionRouter.prototype;
-    using _ = vi.spyOn(TransactionRouter.prototype, "send").mockImplementation(function (
-      this: TransactionRouter,
-      group,
-      request,
-      bytes,
-    ) {
-      const sent = request.type === "prepare" ? { ...request, relaysGains: false } : request;
-      return send.call(this, group, sent, bytes);
-    });
+  it("checks the terms that any shard of a transaction gains", async () => {
     await users.at("old").set("old@");
     const keys = range(0, 8).map((at) => `old-${at}`);
     const commit = (taker: string) => {

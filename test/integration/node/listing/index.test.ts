@@ -1,5 +1,4 @@
 /** The ordered index through its creation, restarts, transfers, eviction and restores. */
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { scheduleModule } from "../../../../ts/calls/schedules/module.ts";
@@ -7,7 +6,6 @@ import { type IndexProgress, RaftKVError } from "../../../../ts/index.ts";
 import { Leadership } from "../../../../ts/shard/leader/leadership.ts";
 import { newClient } from "../../clients/members.ts";
 import { startCluster } from "../support/cluster.ts";
-import { keepLevelLow } from "../support/feature-level.ts";
 import { coreOf } from "../support/internals.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
@@ -184,14 +182,4 @@ it("a client can order a built-in keyspace", async () => {
   await kv.openKeyspace("schedules", scheduleModule, null, ONE_SHARD);
   await kv.openKeyspace("schedules", scheduleModule, null, ONE_SHARD, { ordered: true });
   expect(await kv.list("schedules")).toEqual({ entries: [] });
-});
-
-it("a member raises its directory's format when a feature level is enabled", async () => {
-  keepLevelLow();
-  const dataDir = scratchDirectory();
-  const format = () => readFileSync(join(dataDir, "format"), "utf8");
-  const node = await openNode({ ...QUICK, dataDir });
-  expect(format()).toBe("9\n");
-  await coreOf(node).features.require(4);
-  await eventually("format 10", () => format() === "10\n");
 });

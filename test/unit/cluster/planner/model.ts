@@ -87,7 +87,6 @@ export class Cluster {
         fleet: () => fleet.state,
         coverage: () => "all",
         cooldownMs: 2 * SECOND,
-        enableConvert: async () => true,
         poll: async (node, keyspaces) => {
           this.polls++;
           if (this.node(node).isDown) throw new Error("down");

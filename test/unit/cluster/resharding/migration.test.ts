@@ -38,7 +38,7 @@ async function migrate(
   for (const { group } of simulation.groups.values()) expect(group).toBeInstanceOf(NativeTestShard);
 }
 
-// Members that run 0.4.0 still send commands to legacy shards.
+// Up to 0.4.0, legacy shards took commands while they migrated, and their logs still have them.
 test.each(["convert", "plan"])(
   "migration by %s loses and duplicates nothing under load",
   async (command) => {

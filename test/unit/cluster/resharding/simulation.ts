@@ -91,7 +91,7 @@ export class Simulation {
   fault: (call: number, name: string) => Fault = () => null;
   /** If false, the directory gets the commands of 0.1.0: shards are legacy and do not migrate. */
   keepsShards = true;
-  /** False while a member runs 0.4.0. */
+  /** If false, migrations start with `plan`, as in the logs of 0.4.0. */
   hasConvert = true;
   executor: WorkflowExecutor | null = null;
   private planner: Planner | null = null;
@@ -171,7 +171,6 @@ export class Simulation {
       {
         ...ports,
         cooldownMs: OPTIONS.shardIneligiblePeriodAfterSplitOrMerge,
-        enableConvert: async () => this.keepsShards && this.hasConvert,
         coverage: () => "all",
         isDown: () => false,
         fleet: () => this.fleet.state,
@@ -375,8 +374,16 @@ export class Simulation {
       directory: () => this.directoryState(),
       command: (command) => {
         const { keepsShards } = this;
-        const logged = command.type === "plan" ? { ...command, keepsShards } : command;
-        return this.call(`directory ${command.type}`, () => this.tellDirectory(logged));
+        const isPlanned = command.type === "convert" && !(keepsShards && this.hasConvert);
+        const plan = {
+          type: "plan",
+          ineligiblePeriod: OPTIONS.shardIneligiblePeriodAfterSplitOrMerge,
+          keepsShards,
+        } as const;
+        const logged = isPlanned
+          ? { ...plan, node: command.node, now: command.now, lockPeriod: command.lockPeriod }
+          : command;
+        return this.call(`directory ${logged.type}`, () => this.tellDirectory(logged));
       },
       createGroup: (request) => this.call("createGroup", () => this.createGroup(request)),
       removeGroup: (group) => this.call("removeGroup", () => this.removeGroup(group)),

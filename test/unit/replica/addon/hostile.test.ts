@@ -23,7 +23,7 @@ const METHODS = [
   ...["transferLeader", "readIndex", "setRemoteMembers", "giveResults", "listen"],
   "resolvedAddresses",
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
-  ...["silentNodes", "refuseOutdated"],
+  "silentNodes",
   ...["readValues", "readRecords", "requestClientLease", "closeClientLease"],
   ...[
     "submit",

@@ -8,7 +8,7 @@ afterEach(() => void vi.useRealTimers());
 function createGate() {
   const world = {
     ...{ isAllowed: false, reported: 0, isEligible: true, isBusy: false },
-    ...{ isSupported: true, isEnabled: true, barriers: [] as (() => void)[] },
+    ...{ barriers: [] as (() => void)[] },
   };
   const gate = new PutGate({
     engine: {
@@ -18,13 +18,6 @@ function createGate() {
       },
     },
     group: 1,
-    features: {
-      isSupported: () => world.isSupported,
-      isEnabled: () => world.isEnabled,
-      require: async () => {
-        world.isEnabled = true;
-      },
-    },
     isEligible: () => world.isEligible,
     isBusy: () => world.isBusy,
     barrier: (onApplied) => void world.barriers.push(onApplied),
@@ -32,14 +25,12 @@ function createGate() {
   return { gate, world };
 }
 
-it("never enables the feature level, and opens with the first write after it", async () => {
+it("opens with the first write after the shard has become eligible", () => {
   const { gate, world } = createGate();
-  world.isEnabled = false;
-  gate.update();
+  world.isEligible = false;
   gate.hostWrote();
-  await vi.runAllTimersAsync();
-  expect([world.isEnabled, world.isAllowed]).toEqual([false, false]);
-  world.isEnabled = true;
+  expect(world.isAllowed).toBe(false);
+  world.isEligible = true;
   gate.hostWrote();
   expect(world.isAllowed).toBe(true);
 });

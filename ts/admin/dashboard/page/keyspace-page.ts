@@ -45,7 +45,7 @@ export class KeyspacePage {
     byId("tabs").hidden = !mayExist;
     const queue = view.queues.find((one) => one.keyspace === name);
     byId("queue-tab").hidden = queue === undefined;
-    const indexes = (view.indexes ?? []).filter((one) => one.keyspace === name);
+    const indexes = view.indexes.filter((one) => one.keyspace === name);
     byId("indexes-tab").hidden = indexes.length === 0;
     const isAvailable = {
       indexes: indexes.length > 0,
@@ -74,7 +74,7 @@ export class KeyspacePage {
     if (shown === "shards" && keyspace !== undefined) this.showCharts(keyspace, view, model);
     if (shown === "keys") this.keys.show(route, indexes);
     if (shown === "indexes") this.indexes.update(indexes);
-    if (shown === "queue" && queue !== undefined) this.queue.show(queue, route, view);
+    if (shown === "queue" && queue !== undefined) this.queue.show(queue, route);
   }
 
   /** Drops the stored data that the page has read. */

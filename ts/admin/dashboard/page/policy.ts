@@ -23,11 +23,11 @@ export class Policy {
   update({ name, policy, decisions: decided = [] }: KeyspaceSummary, view: View): void {
     const moves = view.happenings.filter(({ keyspace }) => keyspace === name).slice(-MOVES_SHOWN);
     const decisions = [...decided, ...moves].sort((a, b) => a.at - b.at);
-    const busy = (view.busyShards ?? []).filter(({ keyspace }) => keyspace === name);
+    const busy = view.busyShards.filter(({ keyspace }) => keyspace === name);
     const reasons = busy.map(({ shard, reason }) => `${shard} stays as it is: ${reason}.`);
     const work = [
-      ...(view.transfers ?? []).filter(({ keyspace }) => keyspace === name).map(transferText),
-      ...(view.snapshots ?? []).filter(({ group }) => isShardOf(name, group)).map(snapshotText),
+      ...view.transfers.filter(({ keyspace }) => keyspace === name).map(transferText),
+      ...view.snapshots.filter(({ group }) => isShardOf(name, group)).map(snapshotText),
     ];
     if (work.length > 0) reasons.unshift(`In progress: ${work.join("; ")}.`);
     setText(byId("busy-shards"), withHosts(reasons.join(" "), view));

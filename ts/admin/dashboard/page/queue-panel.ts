@@ -7,7 +7,7 @@ import {
   type JobsChanged,
   type JobsView,
 } from "../../queues/types.ts";
-import { DATA_PATHS, type ListedJob, type QueueSummary, type View } from "../types.ts";
+import { DATA_PATHS, type ListedJob, type QueueSummary } from "../types.ts";
 import { type DataClient, problemOf, RequestFailed } from "./data-client.ts";
 import { closeDetail } from "./detail.ts";
 import { byId, makeScrollable, setClass, setText } from "./dom.ts";
@@ -37,7 +37,6 @@ export class QueuePanel {
   private rows = new JobRows();
   private route: KeyspaceRoute | undefined;
   private queue: QueueSummary | undefined;
-  private version = "";
   /** The listing in flight. */
   private listing: AbortController | undefined;
   /** Whether the last listing succeeded. */
@@ -68,10 +67,10 @@ export class QueuePanel {
   }
 
   /** Updates the counts, and loads the jobs if the route's page was not shown before. */
-  show(queue: QueueSummary, route: KeyspaceRoute, { version }: View): void {
+  show(queue: QueueSummary, route: KeyspaceRoute): void {
     if (this.queue?.keyspace !== queue.keyspace) this.leave();
     const [before, shown] = [this.queue, this.route];
-    [this.queue, this.route, this.version] = [queue, route, version];
+    [this.queue, this.route] = [queue, route];
     this.showCounts(queue);
     if (shown === undefined || linkOf(shown) !== linkOf(route)) this.select(route);
     else if (queue !== before && queue.status !== null) this.follow(queue, before, route);
@@ -197,8 +196,7 @@ export class QueuePanel {
     const { rows } = this;
     rows.begin(job);
     this.render();
-    // `raft-kv dashboard` may be connected to a node of 0.4.0, which takes only the id.
-    const body = this.version === "0.4.0" ? { id } : { id, state, addedAt };
+    const body = { id, state, addedAt };
     await this.change<JobsChanged>(DATA_PATHS[action], body, ({ changed }) => {
       if (changed > 0) return `${RESULTS[action]} job ${id}.`;
       return `Nothing was changed: job ${id} is gone, or no longer ${stateName(state)}.`;

@@ -13,7 +13,7 @@ export function staleView(view: View): View {
     nodes: view.nodes.map((node) => ({ ...node, health: "unknown" })),
     groups: view.groups.map((group) => ({ ...group, leader: null, state: "unknown" })),
     keyspaces: view.keyspaces.map(staleKeyspace),
-    indexes: (view.indexes ?? []).map((index) => ({ ...index, progress: null, isReady: false })),
+    indexes: view.indexes.map((index) => ({ ...index, progress: null, isReady: false })),
     queues: view.queues.map(({ keyspace }) => ({ keyspace, status: null, error: null })),
     sample: staleSample(view.sample),
   };

@@ -99,8 +99,7 @@ export class Inbox {
       this.interval = POLL_MS_MIN;
     }
     this.schedule();
-    // A leader of 0.4.0 would let the later of two jobs overwrite the key of their id.
-    if (id === random || !this.connection.isUpgraded) return [place, { type: "enqueue", job }];
+    if (id === random) return [place, { type: "enqueue", job }];
     return [inboxKeyOf(id as string), { type: "enqueue", job, place }];
   }
 
@@ -332,8 +331,8 @@ function idOf({ job }: InboxJob): string {
 }
 
 /**
- * Keeps the earliest among the jobs with one id. There are several only if their producer or a
- * member runs 0.4.0.
+ * Keeps the earliest among the jobs with one id. There are several only if they were added while
+ * their producer or a member ran 0.4.0.
  */
 function firstOfEachId(jobs: readonly InboxJob[]): InboxJob[] {
   const owners = new Map<string, InboxJob>();

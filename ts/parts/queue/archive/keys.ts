@@ -28,7 +28,7 @@ export const CANCELLED_KEY = "cancelled";
 export type SegmentKey = readonly [state: JobState, rank: number, first: number, bytes: number];
 
 /**
- * The key of a job in the inbox. `time` is that of the producer's clock. 0.4.0 omits the id. A job
+ * The key of a job in the inbox. `time` is that of the producer's clock. 0.4.0 omitted the id. A job
  * under `inboxKeyOf` has this as its `place` instead.
  */
 export type InboxKey = readonly [
@@ -102,7 +102,7 @@ export function idKey(id: string): QueueKey {
 
 /**
  * Returns the inbox key of a custom id. Transactions with the same id meet there, so the first to
- * commit owns it. To 0.4.0 it looks like the key of a late job of the largest size.
+ * commit owns it. It has the form of the key of a late job of the largest size.
  */
 export function inboxKeyOf(id: string): InboxKey {
   return ["inbox", Number.MAX_SAFE_INTEGER, 0, "", JOB_BYTES_MAX, 0, id];

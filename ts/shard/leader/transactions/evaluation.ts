@@ -64,8 +64,6 @@ export class Evaluation {
   bytes = 0;
   /** Set if the request cannot take effect. */
   failure: TransactionReply | null = null;
-  /** Set for a shared request, whose evaluation continues after a failure to find them all. */
-  culprits: Culprit[] | null = null;
   sharedUntil = 0;
   /** The reply to a dry run. */
   readonly drafts: DraftReply[] = [];
@@ -134,10 +132,6 @@ export class Evaluator {
     const isFinal = !isDryRun || request.members !== undefined;
     const environment = { runner, time, expiry: shard.expiry, isObserved, isFinal };
     const evaluation = new Evaluation(environment, isClient);
-    if (isFinal && request.isShared === true) {
-      evaluation.culprits = [];
-      evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
-    }
     const stage = (cached: CachedKey) => {
       evaluation.keys.push(new StagedKey(queues.values.refresh(cached), this.context.unique));
       return evaluation.keys.length - 1;
@@ -147,6 +141,7 @@ export class Evaluator {
       queues.unloadIfHeavy(key.cached);
     };
     if (request.members !== undefined && request.isShared === true) {
+      evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
       keys.forEach(stage);
       evaluation.failure = orUnreadable(() => this.evaluateMembers(request, evaluation));
       evaluation.keys.forEach(unload);
@@ -159,30 +154,16 @@ export class Evaluator {
         if (evaluation.failure !== null) break;
       }
     }
-    const { culprits, failure } = evaluation;
-    if (failure === null && culprits?.length)
-      evaluation.failure = { type: "retry", reason: "outdated", culprits };
     return evaluation;
   }
 
-  /** Shared requests come here while the cluster has members of 0.4.0, and from its clients. */
   private evaluateKey(at: number, plan: KeyPlan, evaluation: Evaluation): TransactionReply | null {
-    const { culprits, environment, isClient } = evaluation;
+    const { environment, isClient } = evaluation;
     const [, operations, encodedDraft] = plan;
     const key = evaluation.keys[at] as StagedKey;
-    if (!this.resume(key, plan, isClient)) {
-      culprits?.push([at]);
-      return culprits === null ? retryFor("outdated") : null;
-    }
+    if (!this.resume(key, plan, isClient)) return retryFor("outdated");
     for (const [index, operation] of operations.entries()) {
-      if (culprits !== null && performance.now() > evaluation.sharedUntil) return TOO_SLOW;
-      const savepoint = culprits && key.savepoint();
       const result = this.run(key, operation, environment);
-      if (result instanceof Refusal && savepoint !== null) {
-        culprits?.push([at, index]);
-        this.rollBack(key, savepoint);
-        continue;
-      }
       if (result instanceof Refusal) {
         // A caller that handles the failure has still read the key.
         const isFirstRead = !environment.isFinal && encodedDraft === undefined;
@@ -204,7 +185,7 @@ export class Evaluator {
   /** Runs the transactions of a batch one after the other, and undoes those that are refused. */
   private evaluateMembers(request: KeyedRequest, evaluation: Evaluation): TransactionReply | null {
     const { keys, results, isClient } = evaluation;
-    const culprits = evaluation.culprits as Culprit[];
+    const culprits: Culprit[] = [];
     const used = new Set<StagedKey>();
     for (const [at, plan] of request.keys.entries()) {
       const key = keys[at] as StagedKey;
@@ -213,7 +194,7 @@ export class Evaluator {
       evaluation.firstResults.push(results.length);
       for (const _ of plan[1]) results.push(NO_RESULT);
     }
-    if (culprits.length > 0) return null;
+    if (culprits.length > 0) return { type: "retry", reason: "outdated", culprits };
     let isAsExpected = true;
     const duplicates = request.duplicates && new Set(request.duplicates);
     for (const [mustPass, ranges, place] of request.members ?? []) {

@@ -490,8 +490,7 @@ export class ShardTransactions {
 
   /**
    * Marks the unique terms that the request's keys gain, and logs it. The home shard first checks the
-   * terms of all shards, because only then is it known which terms the other keys give up. A client of
-   * 0.4.0 does not relay them, so its participants check their own.
+   * terms of all shards, because only then is it known which terms the other keys give up.
    */
   private stage(
     pending: PendingRequest,
@@ -502,11 +501,11 @@ export class ShardTransactions {
     const writer = attemptName(attemptOf(pending.caller, request.request));
     pending.isStaged = true;
     const own = markTerms(unique, writer, pending.hold as KeyHold, evaluation, request);
-    const check = () => checkTerms(unique, writer, own, request, evaluation);
-    if (request.type === "decide")
-      this.afterCheck(pending, check(), () => this.decide(pending, request, evaluation));
-    else if (request.relaysGains === true) this.prepare(pending, request, evaluation, own);
-    else this.afterCheck(pending, check(), () => this.prepare(pending, request, evaluation));
+    if (request.type === "prepare") this.prepare(pending, request, evaluation, own);
+    else {
+      const check = checkTerms(unique, writer, own, request, evaluation);
+      this.afterCheck(pending, check, () => this.decide(pending, request, evaluation));
+    }
   }
 
   /** Calls `proceed` if the terms are free. After contention, the coordinator backs off and retries. */
@@ -567,7 +566,7 @@ export class ShardTransactions {
     pending: PendingRequest,
     request: PrepareRequest,
     evaluation: Evaluation,
-    terms?: RelayedTerms,
+    terms: RelayedTerms,
   ): void {
     const { keys: staged, results, bytes } = evaluation;
     const { epoch } = this.context.unique;

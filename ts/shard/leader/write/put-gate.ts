@@ -1,9 +1,5 @@
 /** Decides when a shard's engine may apply puts. docs/internals/puts.md has the design. */
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
-import type { IdSettings } from "./shard-ids.ts";
-
-/** The feature level from which the log may contain puts. */
-export const PUTS_LEVEL = 4;
 
 /** A pause ends after one whole interval in which nothing has needed it. */
 export const PUT_PAUSE_MS = 100;
@@ -12,7 +8,6 @@ export const PUT_PAUSE_MS = 100;
 export interface PutGateContext {
   readonly engine: Pick<NativeEngine, "allowPuts" | "isEnding">;
   readonly group: number;
-  readonly features: IdSettings["features"];
   /** Whether this node leads, the module has puts, and the host need not see each write. */
   isEligible(): boolean;
   /** Whether a transaction or a bulk operation is unfinished. */
@@ -46,9 +41,9 @@ export class PutGate {
 
   /** Tells the engine the current permission. Call it whenever eligibility may have changed. */
   update(): void {
-    const { engine, group, features, isEligible, isBusy } = this.context;
+    const { engine, group, isEligible, isBusy } = this.context;
     const wasOpen = this.isOpen;
-    const mayOpen = this.timer === undefined && isEligible() && features.isEnabled(PUTS_LEVEL);
+    const mayOpen = this.timer === undefined && isEligible();
     if (mayOpen && isBusy()) {
       this.pause();
       return;

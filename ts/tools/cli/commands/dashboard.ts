@@ -11,6 +11,7 @@ import { generateToken } from "../../../config/options/admin-options.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
 import { CallFailed, type Connection } from "../connection.ts";
 import { waitForShutdown } from "../signals.ts";
+import { readStatus } from "./status.ts";
 
 export const dashboard: CliCommand = {
   name: "dashboard",
@@ -28,7 +29,7 @@ export const dashboard: CliCommand = {
   async run({ server, screen, json, options }) {
     const port = portOf(options.port);
     // Report connection errors here instead of in the browser.
-    await server.read("status");
+    await readStatus(server);
     const token = generateToken();
     const settings = { host: "127.0.0.1", port, token, readToken: undefined, tls: undefined };
     const page = await listen(settings, [

@@ -19,6 +19,7 @@ import type {
 } from "../../../admin/types.ts";
 import { outdatedError } from "../../../cluster/placement/feature-level.ts";
 import { type CliCommand, EXIT } from "../command.ts";
+import type { Connection } from "../connection.ts";
 import { bytes, compact, count, duration, pluralize, shortName, storedBytes } from "../format.ts";
 import type { Column, Line, Screen } from "../screen.ts";
 
@@ -35,8 +36,7 @@ export const status: CliCommand = {
     "Exits with 3 if there is a problem, such as an unreachable node or a group without a leader. " +
     "Failed, lost and overdue schedules are listed first and do not affect the exit code.",
   async run({ server, screen, json }) {
-    const view = await server.read<StatusView>("status");
-    if (view.calls === undefined) throw outdatedError(server.address);
+    const view = await readStatus(server);
     const code = view.healthy ? EXIT.good : EXIT.degraded;
     if (json) {
       screen.json(view);
@@ -93,19 +93,19 @@ export const status: CliCommand = {
     }
     for (const [name, ...text] of rows) screen.line(`${name.padEnd(10)} `, ...text);
     for (const problem of problems) screen.line(screen.paint(`! ${problem}`, "red"));
-    for (const warning of view.warnings ?? []) screen.line(screen.paint(`! ${warning}`, "yellow"));
-    const work = [...view.transfers.map(transferText), ...(view.snapshots ?? []).map(snapshotText)];
+    for (const warning of view.warnings) screen.line(screen.paint(`! ${warning}`, "yellow"));
+    const work = [...view.transfers.map(transferText), ...view.snapshots.map(snapshotText)];
     for (const text of work) screen.line(screen.paint(`~ ${text}`, "yellow"));
-    for (const [keyspace, progress] of Object.entries(view.indexing ?? {})) {
+    for (const [keyspace, progress] of Object.entries(view.indexing)) {
       const text = `~ ordered index of ${keyspace}: ${Math.floor(100 * progress)} %`;
       screen.line(screen.paint(text, "yellow"));
     }
-    for (const index of view.indexes ?? []) {
+    for (const index of view.indexes) {
       if (index.progress === null || index.isReady) continue;
       const text = `~ index ${index.name} of ${index.keyspace}: ${describeProgress(index)}`;
       screen.line(screen.paint(text, "yellow"));
     }
-    for (const { shard, reason } of view.busyShards ?? []) {
+    for (const { shard, reason } of view.busyShards) {
       screen.line(screen.paint(`= ${shard} stays as it is: ${reason}`, "yellow"));
     }
     printClients(screen, view.clients);
@@ -116,6 +116,13 @@ export const status: CliCommand = {
     return code;
   },
 };
+
+/** @throws `CLUSTER_MISMATCH` if the node runs a release before 0.5.0, which lists no indexes */
+export async function readStatus(server: Connection): Promise<StatusView> {
+  const view = await server.read<StatusView>("status");
+  if (view.indexes === undefined) throw outdatedError(server.address);
+  return view;
+}
 
 /** Describes a state in which calls fail, or returns `undefined`. */
 function outageOf({ total, withoutLeader }: StatusView["groups"]): string | undefined {
