@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (9443dab34d5368de) by `npm run build`. Private.
+// Generated from crates/addon/src (5b29c9a047d95b30) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -366,10 +366,10 @@ export declare class NativeEngine {
    */
   listIds(group: number, start: number, end: number, after: number, from: number): Buffer | null
   /**
-   * Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number
-   * derived from the key and the command's id. Returns null if there is no such shard.
+   * The sessions with idempotency keys of 0.4.0 that must be evicted before a handoff. Returns
+   * null if there is no such shard.
    */
-  lookupId(group: number, key: Uint8Array, request: number): Buffer | null
+  excessIdSessions(group: number): Buffer | null
   /** Whether a transaction may be changing a key, so that its record must not be served. */
   mayBeLocked(group: number, key: Uint8Array): boolean
   /** Returns the shard's intents and commit records, or null if it has none. */
@@ -467,8 +467,8 @@ export declare class NativeStandaloneShard {
   findId(key: Uint8Array, name: Uint8Array): Buffer | null
   /** Returns a page of idempotency keys, as the engine's `listIds` does. */
   listIds(start: number, end: number, after: number, from: number): Buffer | null
-  /** Chooses the session for an idempotency key of 0.4.0. `group` is this shard's group id. */
-  lookupId(group: number, key: Uint8Array, request: number): Buffer
+  /** The sessions with idempotency keys of 0.4.0 that must be evicted before a handoff. */
+  excessIdSessions(): Buffer
   /** Whether a transaction is changing a key. */
   mayBeLocked(key: Uint8Array): boolean
   /** Returns the intents and commit records, or null if there are none. */

@@ -179,8 +179,8 @@ export class NativeShardEngine extends EngineCore {
     return this.shard(group)?.listIds(start, end, after, from) ?? null;
   }
 
-  lookupId(group: number, key: Uint8Array, request: number): Buffer | null {
-    return this.shard(group)?.lookupId(group, key, request) ?? null;
+  excessIdSessions(group: number): Buffer | null {
+    return this.shard(group)?.excessIdSessions() ?? null;
   }
 
   mayBeLocked(group: number, key: Uint8Array): boolean {

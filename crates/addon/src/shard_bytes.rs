@@ -1,12 +1,10 @@
 //! Encodes shard data for the host. See "Shard buffers" in docs/internals/boundary.md.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use napi::bindgen_prelude::Buffer;
-use raft_kv_engine::{Outcome, OwnedRecords, Record};
+use raft_kv_engine::{OwnedRecords, Record};
 use raft_kv_state::{
-    Answer, CopyBatch, ExpiryBatch, ExpiryLimits, HookEvents, IdempotencyLookup, Unreadable,
+    Answer, CopyBatch, ExpiryBatch, ExpiryLimits, HookEvents, SessionMark, Unreadable,
 };
 
 use crate::arguments::{integer, number};
@@ -110,38 +108,18 @@ pub fn encode_answer(answer: &Answer) -> Buffer {
     bytes.into()
 }
 
-/// Encodes an outcome as a tag byte followed by its payload.
-fn encode_outcome(outcome: &Outcome<Arc<[u8]>>) -> Buffer {
-    let (kind, bytes) = match outcome {
-        Outcome::Value(bytes) => (0, bytes),
-        Outcome::Failed(bytes) => (1, bytes),
-        Outcome::Rejected(bytes) => (2, bytes),
-    };
-    [&[kind], &bytes[..]].concat().into()
-}
-
 /// Reads an idempotency key from the start of the hash that is passed to `findId`.
 pub fn id_name(name: &[u8]) -> Result<u64> {
     let id = name.first_chunk().copied().map(u64::from_be_bytes);
     id.ok_or_else(|| invalid("name must have at least 8 bytes"))
 }
 
-/// Encodes the result of `lookupId`.
-pub fn encode_id_lookup(lookup: &IdempotencyLookup) -> Buffer {
-    let IdempotencyLookup {
-        known,
-        session,
-        to_evict,
-    } = lookup;
-    let mut head = vec![session.node as f64, session.incarnation.into()];
-    head.push(to_evict.len() as f64);
-    for session in to_evict {
-        head.extend([session.node as f64, session.incarnation.into()]);
-    }
-    let mut bytes: Vec<u8> = head.into_iter().flat_map(f64::to_le_bytes).collect();
-    if let Some(outcome) = known {
-        bytes.extend_from_slice(&encode_outcome(outcome));
-    }
+/// Encodes the result of `excessIdSessions`.
+pub fn encode_sessions(sessions: &[SessionMark]) -> Buffer {
+    let numbers = sessions
+        .iter()
+        .flat_map(|it| [it.node as f64, it.incarnation.into()]);
+    let bytes: Vec<u8> = numbers.flat_map(f64::to_le_bytes).collect();
     bytes.into()
 }
 

@@ -16,7 +16,7 @@ use crate::{
     promise::promise,
     shard_bytes::{
         decode_replies, encode_answer, encode_chunks, encode_expiry_batch, encode_hook_events,
-        encode_id_lookup, encode_record, expiry_limits, id_name, put_item, record_to_vec,
+        encode_record, encode_sessions, expiry_limits, id_name, put_item, record_to_vec,
     },
 };
 
@@ -208,15 +208,15 @@ impl NativeEngine {
         Ok(ids.map(|ids| ids.page(hashes, after, from).into()))
     }
 
-    /// Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number
-    /// derived from the key and the command's id. Returns null if there is no such shard.
+    /// The sessions with idempotency keys of 0.4.0 that must be evicted before a handoff. Returns
+    /// null if there is no such shard.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
-    pub fn lookup_id(&self, group: f64, key: &[u8], request: f64) -> Result<Option<Buffer>> {
-        let (group, request) = (id("group", group)?, number("request", request)?);
-        let info = self
+    pub fn excess_id_sessions(&self, group: f64) -> Result<Option<Buffer>> {
+        let group = id("group", group)?;
+        let sessions = self
             .delivery
-            .with_engine(|engine| Ok(engine.lookup_id(group, key, request)))?;
-        Ok(info.as_ref().map(encode_id_lookup))
+            .with_engine(|engine| Ok(engine.excess_id_sessions(group)))?;
+        Ok(sessions.as_deref().map(encode_sessions))
     }
 
     /// Whether a transaction may be changing a key, so that its record must not be served.

@@ -19,7 +19,7 @@ use crate::{
     rebuilds::NativeShardState,
     shard_bytes::{
         encode_answer, encode_chunks, encode_copy_batch, encode_expiry_batch, encode_hook_events,
-        encode_id_lookup, encode_record, expiry_limits, id_name, keys_page,
+        encode_record, encode_sessions, expiry_limits, id_name, keys_page,
     },
     shards::{NativeShardStatus, hook_event_query, js_result, origin},
     tracked::{NativeTrackedRecord, RecordUpdate},
@@ -132,11 +132,10 @@ impl NativeStandaloneShard {
         Ok(ids.map(|ids| ids.page(hashes, after, from).into()))
     }
 
-    /// Chooses the session for an idempotency key of 0.4.0. `group` is this shard's group id.
+    /// The sessions with idempotency keys of 0.4.0 that must be evicted before a handoff.
     #[napi(catch_unwind)]
-    pub fn lookup_id(&self, group: f64, key: &[u8], request: f64) -> Result<Buffer> {
-        let (group, request) = (id("group", group)?, number("request", request)?);
-        Ok(encode_id_lookup(&self.shard.lookup_id(group, key, request)))
+    pub fn excess_id_sessions(&self) -> Buffer {
+        encode_sessions(&self.shard.excess_id_sessions())
     }
 
     /// Whether a transaction is changing a key.

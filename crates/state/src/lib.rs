@@ -72,7 +72,7 @@ pub use freeing::{Garbage, discard_garbage_with, free_here};
 #[cfg(feature = "testing")]
 pub use guards::{Guard, without};
 pub use ids::{IdUsage, StoredIds};
-pub use sessions::{HandoffSize, IdempotencyLookup, UnacknowledgedResults};
+pub use sessions::{HandoffSize, UnacknowledgedResults};
 pub use shard::{
     Answer, ApplyResult, ChangeQuery, CopyBatch, Effect, ExpiryBatch, ExpiryLimits, Extent,
     HookEventQuery, HookEvents, KeyBounds, KeyChange, ListPage, ListQuery, OwnedRecords, Parked,

@@ -66,11 +66,6 @@ export class ClusterFeatures {
     core.calls.handle(ENABLE_CALL, ({ level }) => enableForClient(level), { fromClients: true });
   }
 
-  /** Whether every member has a level. Until it is enabled, a node without it may still join. */
-  isSupported(level: number): boolean {
-    return nodesBlocking(this.core.fleet.nodes.values(), level).length === 0;
-  }
-
   /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */
   isEnabled(level: number): boolean {
     return this.confirmed >= level || enabledFeatureLevel(this.core.fleet) >= level;

@@ -39,7 +39,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
     isListening: core.settings.listen !== undefined,
     spool: core.spool,
     transactionPeers: core.transactionRouter,
-    ids: { budget: core.idBudget, features: core.features },
+    idBudget: core.idBudget,
     decodeLimiter: decodeLimiterOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     notifyChanged: (to, keyspace, hashes) => waitsOf(to).notify(to, keyspace, hashes),

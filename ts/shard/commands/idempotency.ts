@@ -3,8 +3,7 @@ import { hash } from "node:crypto";
 import { withLegacyRules } from "../../base/codec/legacy-rules.ts";
 import { decodeValue, encodeBorrowed, encodeValue } from "../../base/codec/value.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
-import type { NewId, Outcome } from "../format/entry.ts";
-import type { Sender } from "./senders.ts";
+import type { NewId } from "../format/entry.ts";
 
 /** Encoded result size of a command with an idempotency key. Shards keep these results in memory. */
 const ID_RESULT_BYTES_MAX = 8 * 1024;
@@ -12,8 +11,6 @@ const ID_RESULT_BYTES_MAX = 8 * 1024;
 /** The size of the hash by which a shard knows an id. */
 export const ID_NAME_BYTES = 8;
 const CHECKSUM_BYTES = 8;
-/** The checksum's size in the format of 0.4.0. The engine shortens it when it finds such an id. */
-const SESSION_CHECKSUM_BYTES = 16;
 
 /**
  * A command's idempotency key. The shard stores a *reply* under the hash of key and id: the result,
@@ -24,11 +21,8 @@ export class IdempotencyKey {
   readonly name: Uint8Array;
   /** Its first 52 bits. */
   readonly request: number;
-  /**
-   * Where the result will be stored: in the shard's segments, or in a session as by 0.4.0. `null`
-   * if the command is not going to run.
-   */
-  target: "segments" | Sender | null = null;
+  /** Whether the last lookup let the command run. */
+  isNew = false;
   private readonly checksum: Uint8Array;
   private readonly argument: Uint8Array;
 
@@ -40,11 +34,6 @@ export class IdempotencyKey {
     this.checksum = sha256(name, argument);
   }
 
-  /** Whether the last lookup let the command run. */
-  get isNew(): boolean {
-    return this.target !== null;
-  }
-
   /** Returns a refusal if the result is too large to store. */
   validateResult(result: Result): Refusal | null {
     const bytes = result instanceof EncodedResult ? result.bytes.length : String(result).length;
@@ -54,16 +43,12 @@ export class IdempotencyKey {
   }
 
   /** What to store for an executed command, if anything. */
-  record(result: Result): NewId | Outcome | null {
-    const { target, name, request, checksum } = this;
+  record(result: Result): NewId | null {
     // A failed command had no effect and may be retried.
-    if (target === null || result instanceof Refusal) return null;
+    if (!this.isNew || result instanceof Refusal) return null;
     const bytes = result instanceof EncodedResult ? result.bytes : encodeValue(result);
-    const reply = (checksumBytes: number) =>
-      Buffer.concat([checksum.subarray(0, checksumBytes), bytes]);
-    return target === "segments"
-      ? { name: name.subarray(0, ID_NAME_BYTES), reply: reply(CHECKSUM_BYTES) }
-      : { sender: target, request, result: new EncodedResult(reply(SESSION_CHECKSUM_BYTES)) };
+    const reply = Buffer.concat([this.checksum.subarray(0, CHECKSUM_BYTES), bytes]);
+    return { name: this.name.subarray(0, ID_NAME_BYTES), reply };
   }
 
   /** The answer to a repeat, given the stored reply. */

@@ -143,7 +143,7 @@ export class Leadership {
       runner,
       alarmRunner,
       time,
-      ids: context.ids,
+      idBudget: context.idBudget,
       heap: context.heap,
       expiry: context.expiry,
       resume: (run) => this.resume(run),

@@ -207,7 +207,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       callerSession: place.callerSession,
       submitter: place.submitter,
       heap,
-      ids: place.ids,
+      idBudget: place.idBudget,
       hasOthers: place.hasOthers,
       shard: this,
       keys: this.keys,

@@ -14,7 +14,7 @@ import type { Finding, Gain } from "../protocol/unique-terms.ts";
 import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { CheckWindow } from "./unique/check-window.ts";
-import type { IdSettings } from "./write/shard-ids.ts";
+import type { IdAdmission } from "./write/shard-ids.ts";
 
 /** The node's holding area for payloads that are too large for one message. */
 export interface LocalSpool {
@@ -57,7 +57,7 @@ export interface ShardContext {
   /** Notifies a waiting node when the group applies an entry after index `after`. */
   readonly notifyOfEntry: (node: number, group: number, after: number) => void;
   readonly heap: CacheEvictor;
-  readonly ids: IdSettings;
+  readonly idBudget: IdAdmission;
   readonly spool: LocalSpool;
   readonly transactionPeers: TransactionPeers;
   readonly decodeLimiter: DecodeLimiter;

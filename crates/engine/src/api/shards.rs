@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
     Answer, ChangeQuery, CopyBatch, ExpiryBatch, ExpiryLimits, Extent, HandoffSize, HookEventQuery,
-    HookEvents, IdempotencyLookup, KeyBounds, ListPage, ListQuery, NonBlockingScan, Origin,
-    OwnedRecords, ReadMode, Record, SelectedKeys, Selection, Snapshot, TrackedRecord,
+    HookEvents, KeyBounds, ListPage, ListQuery, NonBlockingScan, Origin, OwnedRecords, ReadMode,
+    Record, SelectedKeys, Selection, Snapshot, TrackedRecord,
 };
 
 use crate::api::engine::Engine;
@@ -303,10 +303,10 @@ impl Engine {
         self.shard(group, |shard| shard.stored_ids())?
     }
 
-    /// See [`raft_kv_state::Shard::lookup_id`].
+    /// See [`raft_kv_state::Shard::excess_id_sessions`].
     #[must_use]
-    pub fn lookup_id(&self, group: u32, key: &[u8], request: u64) -> Option<IdempotencyLookup> {
-        self.shard(group, |shard| shard.lookup_id(group, key, request))
+    pub fn excess_id_sessions(&self, group: u32) -> Option<Vec<raft_kv_state::SessionMark>> {
+        self.shard(group, |shard| shard.excess_id_sessions())
     }
 
     /// Whether a transaction may be changing a key. Does not block.

@@ -29,8 +29,8 @@ use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
     Answer, ChangeQuery, CopyBatch, ENTRY_FORMAT, Effect, EntryError, ExpiryBatch, ExpiryLimits,
-    Extent, HandoffSize, HookEventQuery, HookEvents, IdempotencyLookup, ListPage, ListQuery,
-    Origin, OwnedRecords, Shard, Snapshot, SnapshotLoader, Unreadable,
+    Extent, HandoffSize, HookEventQuery, HookEvents, ListPage, ListQuery, Origin, OwnedRecords,
+    Shard, Snapshot, SnapshotLoader, Unreadable,
 };
 use shrinking::ShrinkDetector;
 
@@ -393,9 +393,9 @@ impl NativeShard {
         self.state.lock().shard.stored_ids()
     }
 
-    /// See [`Shard::lookup_id`].
-    pub(crate) fn lookup_id(&self, group: u32, key: &[u8], request: u64) -> IdempotencyLookup {
-        self.state.lock().shard.lookup_id(group, key, request)
+    /// See [`Shard::excess_id_sessions`].
+    pub(crate) fn excess_id_sessions(&self) -> Vec<raft_kv_state::SessionMark> {
+        self.state.lock().shard.excess_id_sessions()
     }
 
     /// See [`Shard::pending_hook_events`].

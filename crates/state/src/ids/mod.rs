@@ -46,7 +46,7 @@ pub(crate) const SEGMENT_BYTES: usize = if cfg!(test) { 1024 } else { 512 * 1024
 /// many. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ids {
-    /// The ID clock. While it is 0, the state is one that 0.4.0 can read.
+    /// The ID clock. It is 0 until the shard first uses it.
     clock_ms: u64,
     /// In ascending order of their numbers.
     segments: Arc<Vec<Segment>>,

@@ -20,12 +20,11 @@ use idempotency::is_synthetic;
 use results::Results;
 
 pub use handoff::{HandoffSize, UnacknowledgedResults};
-pub use idempotency::IdempotencyLookup;
 pub(crate) use results::RetainedResult;
 #[cfg(test)]
 pub(crate) use {
     clients::{CLIENT_IDLE_MS, CLIENT_SESSIONS_MAX, FIRST_CLIENT_NODE},
-    idempotency::{ID_SESSION_BYTES, IDS_BYTES_MAX},
+    idempotency::{FIRST_NODE as FIRST_SYNTHETIC_NODE, IDS_BYTES_MAX},
     results::RESULT_OVERHEAD_BYTES,
 };
 

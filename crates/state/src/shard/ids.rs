@@ -1,6 +1,6 @@
 //! Stores, finds and expires idempotency keys.
 
-use crate::entry::{NewIds, RestoredIds};
+use crate::entry::{NewIds, RestoredIds, SessionMark};
 use crate::ids::{IdRecord, IdUsage, StoredIds};
 
 use super::{Effect, Shard, Status};
@@ -24,6 +24,12 @@ impl Shard {
     #[must_use]
     pub fn id_usage(&self) -> IdUsage {
         self.ids.usage()
+    }
+
+    /// The watermarks that evict enough of the ids that 0.4.0 stored in sessions for a handoff.
+    #[must_use]
+    pub fn excess_id_sessions(&self) -> Vec<SessionMark> {
+        self.sessions.excess_id_sessions()
     }
 
     /// The reading of the ID clock, which is 0 until the shard first uses it.

@@ -31,7 +31,7 @@ use raft_kv_routing::{HashRange, KeyspaceHasher};
 use crate::entry::{Entry, EntryError, Origin, Section, SessionMark};
 use crate::ids::Ids;
 use crate::limits::PREFETCH_KEYS;
-use crate::sessions::{IdempotencyLookup, RequestStatus, Sessions};
+use crate::sessions::{RequestStatus, Sessions};
 use crate::table::{DamageFlag, Lookup, Table};
 use crate::tally::Tally;
 
@@ -271,18 +271,6 @@ impl Shard {
             RequestStatus::Stale => Some(Answer::Stale),
             RequestStatus::Open => None,
         }
-    }
-
-    /// Chooses the session for an idempotency key in the format of 0.4.0. `request` is the number
-    /// below 2^52 that the leader derived from the key and the id. `group` is this shard's group.
-    #[must_use]
-    pub fn lookup_id(&self, group: u32, key: &[u8], request: u64) -> IdempotencyLookup {
-        let transfer = match &self.status {
-            Status::HandedOff { transfer, .. } => transfer.number,
-            _ => self.last_transfer.map_or(0, |(number, _)| number),
-        };
-        let hash = self.hasher.hash(key).hash;
-        self.sessions.lookup_id(group, transfer, hash, request)
     }
 
     /// The record of a key that the shard owns.

@@ -5,7 +5,9 @@ use proptest::prelude::*;
 use raft_kv_routing::{HashRange, KeyspaceHasher};
 
 use crate::limits::SESSIONS_MAX;
-use crate::sessions::{CLIENT_IDLE_MS, CLIENT_SESSIONS_MAX, FIRST_CLIENT_NODE as CLIENT};
+use crate::sessions::{
+    CLIENT_IDLE_MS, CLIENT_SESSIONS_MAX, FIRST_CLIENT_NODE as CLIENT, FIRST_SYNTHETIC_NODE,
+};
 use crate::{
     Amount, Answer, Change, Command, Effect, Entry, Mutation, Outcome, Reply, Section, SessionMark,
     Shard, StampRange, Step, Transfer,
@@ -148,7 +150,7 @@ fn clients_displace_neither_members_nor_idempotency_keys() {
         stamp: None,
         ..REQUEST
     };
-    let synthetic = shard.lookup_id(7, &KEYS[1], 1).session.node;
+    let synthetic = FIRST_SYNTHETIC_NODE;
     unstamped(1).send(&mut shard);
     unstamped(synthetic).send(&mut shard);
     crowd(&mut shard, CLIENT, CLIENT_SESSIONS_MAX + 10, Some(5));
@@ -161,7 +163,7 @@ fn members_displace_idempotency_keys_only_while_the_fence_is_off() {
     for stamp in [None, Some(5)] {
         let mut shard = new_shard();
         let with_id = Request {
-            node: shard.lookup_id(7, &KEYS[1], 1).session.node,
+            node: FIRST_SYNTHETIC_NODE,
             stamp: None,
             ..REQUEST
         };

@@ -1,27 +1,21 @@
-//! Retention, eviction and transfer of idempotency keys.
-
-use std::sync::Arc;
+//! Transfer and eviction of the idempotency keys that 0.4.0 stored in sessions.
 
 use raft_kv_routing::{HASH_SPACE, HashRange, KeyspaceHasher};
 
-use crate::sessions::{ID_SESSION_BYTES, IDS_BYTES_MAX, RESULT_OVERHEAD_BYTES};
+use crate::sessions::{FIRST_SYNTHETIC_NODE, IDS_BYTES_MAX, RESULT_OVERHEAD_BYTES};
 use crate::{
-    Amount, Answer, Change, Command, Effect, Entry, IdempotencyLookup, Mutation, Outcome, Reply,
-    Section, SessionMark, Shard, Step, Transfer,
+    Amount, Change, Command, Effect, Entry, Mutation, Outcome, Reply, Section, SessionMark, Shard,
+    Step, Transfer,
 };
 
 use super::application::KEYSPACE;
 use super::snapshots::{restore, snapshot};
 
-const RESULT: &[u8] = b"first";
-/// The minimum number of ids that a shard retains.
-const RETAINED_MIN: u64 =
-    (IDS_BYTES_MAX - ID_SESSION_BYTES) / (RESULT_OVERHEAD_BYTES + RESULT.len() as u64) - 1;
-
-/// A pseudo-random request number for an id.
-fn request(id: u64) -> u64 {
-    id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 12
-}
+/// A checksum, and the result.
+const RESULT: &[u8] = b"0123456789abcdeffirst";
+const IDS_PER_SESSION: u64 = 8;
+/// The number of ids within the size limit.
+const RETAINED_MAX: u64 = IDS_BYTES_MAX / (RESULT_OVERHEAD_BYTES + RESULT.len() as u64);
 
 /// A shard with its group and clock.
 struct Owner {
@@ -39,37 +33,31 @@ impl Owner {
         }
     }
 
-    fn lookup(&self, key: &[u8], id: u64) -> IdempotencyLookup {
-        self.shard.lookup_id(self.group, key, request(id))
-    }
-
     fn knows(&self, key: &[u8], id: u64) -> bool {
-        self.lookup(key, id).known == Some(Outcome::Value(Arc::from(RESULT)))
+        self.shard.find_id(key, id << 12).as_deref() == Some(b"01234567first".as_slice())
     }
 
-    /// Applies the entry that a leader would write for a command with this id and base version.
-    fn run(&mut self, key: &[u8], id: u64, base: u64) -> Effect {
-        let IdempotencyLookup {
-            session, to_evict, ..
-        } = self.lookup(key, id);
-        let mut sessions = vec![session];
-        sessions.extend(to_evict);
-        sessions.sort_by_key(|mark| mark.node);
-        let position = sessions.iter().position(|mark| *mark == session).unwrap();
+    /// Applies the entry that a leader of 0.4.0 wrote for a command with this id.
+    fn run(&mut self, key: &[u8], id: u64) -> Effect {
+        let session = SessionMark {
+            node: FIRST_SYNTHETIC_NODE + (u64::from(self.group) << 21) + id / IDS_PER_SESSION,
+            incarnation: 1,
+            acknowledged: 0,
+        };
         let command = Command {
-            session: position as u32,
-            request: request(id),
+            session: 0,
+            request: id,
             outcome: Outcome::Value(RESULT),
         };
         let mutation = Mutation {
             key,
-            base,
+            base: 0,
             load: Amount::ZERO,
             change: Change::Keep,
             commands: [command].into_iter().collect(),
         };
         self.now_ms += 1;
-        self.apply(sessions, Section::Mutation(mutation))
+        self.apply(vec![session], Section::Mutation(mutation))
     }
 
     fn apply(&mut self, sessions: Vec<SessionMark>, section: Section<'_>) -> Effect {
@@ -117,40 +105,22 @@ fn key(id: u64) -> Vec<u8> {
 }
 
 #[test]
-fn recent_ids_are_retained_within_the_size_limit() {
+fn the_oldest_ids_above_the_size_limit_can_be_evicted() {
     let mut owner = Owner::new(5, Some(HashRange::FULL));
-    let many = 20 * RETAINED_MIN;
-    for id in 0..many {
-        assert!(!owner.knows(&key(id), id));
-        assert_eq!(owner.run(&key(id), id, 0), Effect::Accepted);
-        let oldest = (id + 1).saturating_sub(RETAINED_MIN);
-        for known in [id, (id + oldest) / 2, oldest] {
-            assert!(owner.knows(&key(known), known), "{known} after {id}");
-        }
+    let many = 3 * RETAINED_MAX;
+    for id in 1..=many {
+        let is_over = id > RETAINED_MAX + 1;
+        assert_eq!(owner.shard.excess_id_sessions().is_empty(), !is_over);
+        assert_eq!(owner.run(&key(id), id), Effect::Accepted);
     }
-    let known = (0..many).filter(|&id| owner.knows(&key(id), id)).count() as u64;
-    let most = IDS_BYTES_MAX + ID_SESSION_BYTES;
-    assert!(
-        known * RESULT_OVERHEAD_BYTES < most,
-        "{known} are remembered"
-    );
-    let mut restored = restore(&snapshot(&owner.shard)).unwrap();
-    std::mem::swap(&mut owner.shard, &mut restored);
-    assert!((many - RETAINED_MIN..many).all(|id| owner.knows(&key(id), id)));
-}
-
-#[test]
-fn an_id_awaiting_retry_does_not_block_other_ids() {
-    let mut owner = Owner::new(5, Some(HashRange::FULL));
-    // These commands have a wrong base version and are never retried.
-    for id in 0..64 {
-        let effect = owner.run(b"key", id, 9);
-        assert_eq!(effect, Effect::Refused(vec![Answer::RunAgain]));
-        for other in 1000 * (id + 1)..1000 * (id + 1) + 4 {
-            assert_eq!(owner.run(b"key", other, 0), Effect::Accepted, "{other}");
-            assert!(owner.knows(b"key", other));
-        }
-    }
+    let mut excess = owner.shard.excess_id_sessions();
+    excess.sort_by_key(|mark| mark.node);
+    owner.apply(excess, Section::Step(Step::Abort { transfer: 1 }));
+    owner.shard = restore(&snapshot(&owner.shard)).unwrap();
+    assert_eq!(owner.shard.excess_id_sessions(), []);
+    let first_kept = many - RETAINED_MAX + IDS_PER_SESSION + 1;
+    assert!((first_kept..=many).all(|id| owner.knows(&key(id), id)));
+    assert!(!(1..=many - RETAINED_MAX).any(|id| owner.knows(&key(id), id)));
 }
 
 #[test]
@@ -166,39 +136,26 @@ fn ids_move_with_their_keys_in_splits_and_merges() {
     let (low, high) = (keys(false), keys(true));
     let mut first = Owner::new(5, Some(HashRange::FULL));
     let mut second = Owner::new(6, None);
-    assert_eq!(first.run(&low, 1, 0), Effect::Accepted);
-    assert_eq!(first.run(&high, 2, 0), Effect::Accepted);
+    assert_eq!(first.run(&low, 1), Effect::Accepted);
+    assert_eq!(first.run(&high, 2), Effect::Accepted);
     transfer(1, &mut first, &mut second, upper);
     assert!(first.knows(&low, 1) && second.knows(&high, 2));
     assert!(!second.knows(&low, 1));
-    // The second shard evicts the ids it received, while the first records new ones.
-    for id in 10..10 + 2 * RETAINED_MIN {
-        assert_eq!(second.run(&high, id, 0), Effect::Accepted);
-    }
-    assert_eq!(first.run(&low, 3, 0), Effect::Accepted);
-    assert!(!second.knows(&high, 2));
+    assert_eq!(second.run(&high, 4), Effect::Accepted);
     transfer(2, &mut second, &mut first, upper);
-    assert!(first.knows(&low, 3));
-    let latest = 10 + 2 * RETAINED_MIN - 1;
-    assert!((latest - RETAINED_MIN + 1..=latest).all(|id| first.knows(&high, id)));
-    // Eviction brings the merged ids back under the limit.
-    for id in 100_000..100_020 {
-        assert_eq!(first.run(&low, id, 0), Effect::Accepted);
-    }
-    assert_eq!(first.lookup(&low, 1).to_evict, []);
+    assert!(first.knows(&low, 1) && first.knows(&high, 2) && first.knows(&high, 4));
 }
 
 #[test]
 fn a_few_ids_outlast_many_splits_and_merges() {
     const MOVES: u64 = 80;
-    const { assert!(MOVES <= RETAINED_MIN) };
     let upper = HashRange::new(HASH_SPACE / 2, HASH_SPACE).unwrap();
     let mut first = Owner::new(5, Some(HashRange::FULL));
-    for id in 0..MOVES {
-        assert_eq!(first.run(&key(id), id, 0), Effect::Accepted);
+    for id in 1..=MOVES {
+        assert_eq!(first.run(&key(id), id), Effect::Accepted);
         let mut second = Owner::new(6 + id as u32, None);
         transfer(2 * id + 1, &mut first, &mut second, upper);
         transfer(2 * id + 2, &mut second, &mut first, upper);
     }
-    assert!((0..MOVES).all(|id| first.knows(&key(id), id)));
+    assert!((1..=MOVES).all(|id| first.knows(&key(id), id)));
 }

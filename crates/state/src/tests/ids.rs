@@ -406,7 +406,11 @@ fn an_aborted_transfer_frees_the_copied_ids() {
 fn ids_in_sessions_are_honoured_until_they_are_old_and_displaced() {
     let mut owner = filled(0..0);
     let (id, request) = (7_u64, name(7) >> 12);
-    let session = owner.shard.lookup_id(5, &key(id), request).session;
+    let session = SessionMark {
+        node: crate::sessions::FIRST_SYNTHETIC_NODE,
+        incarnation: 1,
+        acknowledged: 0,
+    };
     let result = [id.to_le_bytes(), [0xff; 8]].concat();
     let command = Command {
         session: 0,

@@ -1,9 +1,8 @@
 /** A shard keeps an idempotency key for ten minutes, and refuses new ones rather than forget it. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import type { NodeOptions, RaftKVError, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
-import { ID_SEGMENTS_LEVEL, ID_TICK_MS } from "../../../../ts/shard/leader/write/shard-ids.ts";
+import { ID_TICK_MS } from "../../../../ts/shard/leader/write/shard-ids.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
-import { keepLevelLow } from "../support/feature-level.ts";
 import { coreOf } from "../support/internals.ts";
 import { metricOf } from "../support/metrics.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
@@ -187,33 +186,4 @@ it("ids outlast a jump of the clock and a failover", async () => {
   const counters = await countersOf(survivor);
   await send(counters, count + 1, 1);
   expect(await sendAll(counters, 0, count)).toEqual(firstResults(count));
-});
-
-it("ids from before the last member's upgrade are honoured after it", async () => {
-  keepLevelLow();
-  const node = await openNode();
-  const counters = await countersOf(node);
-  const { features } = coreOf(node);
-  const isSupported = vi.spyOn(features, "isSupported").mockReturnValue(false);
-  const stored = () => gauge(node, "idempotency_keys");
-  expect(await sendAll(counters, 0, 400)).toEqual(firstResults(400));
-  expect([features.isEnabled(ID_SEGMENTS_LEVEL), await stored()]).toEqual([false, 0]);
-  isSupported.mockRestore();
-  expect(await sendAll(counters, 0, 1_200)).toEqual(firstResults(1_200));
-  expect([features.isEnabled(ID_SEGMENTS_LEVEL), await stored()]).toEqual([true, 800]);
-  await node.fleet.admin.split("counters_0");
-  expect(await sendAll(counters, 0, 1_200)).toEqual(firstResults(1_200));
-  await expect(send(counters, 0, 1)).rejects.toMatchObject({ code: "INVALID_ID" });
-});
-
-it("no id is forgotten while the feature level cannot be enabled", async () => {
-  keepLevelLow();
-  const node = await openNode();
-  const counters = await countersOf(node);
-  const require = vi.spyOn(coreOf(node).features, "require").mockRejectedValue(new Error("down"));
-  const taken = await fill(counters);
-  expect(taken).toBeGreaterThan(400);
-  expect(await sendAll(counters, 0, taken)).toEqual(firstResults(taken));
-  require.mockRestore();
-  await vi.waitFor(() => send(counters, 1e6, 1), 30_000);
 });

@@ -81,7 +81,6 @@ function createShard() {
     heap: new CacheEvictor(2 ** 30),
     decodeLimiter: new DecodeLimiter(),
     hasOthers: () => true,
-    ids: { features: { isEnabled: () => false, isSupported: () => false } },
     isListening: true,
     failed: (error: unknown) => expect.unreachable(String(error)),
   } as unknown as ShardContext;

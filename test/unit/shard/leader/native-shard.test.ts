@@ -102,7 +102,7 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     notifyOfEntry: () => undefined,
     hasOthers: () => false,
     isListening: false,
-    ids: { budget: undefined as never, features: undefined as never },
+    idBudget: undefined as never,
     sendResults: () => Promise.reject(),
   };
   const shard = new NativeShard({

@@ -56,7 +56,7 @@ import {
   InFlightEntries,
 } from "./proposals.ts";
 import { encodeReplies } from "./replies.ts";
-import { type IdSettings, ShardIds, type ShardIdsContext } from "./shard-ids.ts";
+import { type IdAdmission, ShardIds, type ShardIdsContext } from "./shard-ids.ts";
 
 /** Changed keys at which an entry is always proposed, because its own cost no longer matters. */
 const ENTRY_MUTATIONS_MAX = 512;
@@ -82,7 +82,7 @@ export interface KeyQueuesContext
     Pick<NativeEngine, "findRecord" | "pendingHookEvents"> &
     Pick<NativeEngine, "propose" | "mayPropose" | "shouldProposeEarly">;
   readonly group: number;
-  readonly ids: IdSettings;
+  readonly idBudget: IdAdmission;
   readonly unique: UniqueTerms;
   readonly heap: AdmissionContext["heap"];
   /** This node's id. */
@@ -206,7 +206,7 @@ export class KeyQueues {
     this.deferred = new DeferredKeys({ expectsCommit, take, resume, madeProgress, resumeKey });
     const send = (write: ControlSection["write"]) =>
       this.batch({ call: null, write, onResult: () => undefined });
-    this.ids = new ShardIds({ engine, group, settings: context.ids, resume, resumeKey, send });
+    this.ids = new ShardIds({ engine, group, budget: context.idBudget, resume, send });
     const name = `${context.node}-${group}`;
     this.checks = new CheckedBatches({ unique: context.unique, name, resume });
     const refresh = (key: CachedKey) => this.values.refresh(key);
@@ -223,7 +223,7 @@ export class KeyQueues {
       checks: this.checks,
       committed: (key) => this.values.read(key),
       backlogRefusal: () => this.hookQueue.refusal,
-      storedResult: (key, id) => this.ids.find(key.encoded, id, this.sessions.senders),
+      storedResult: (key, id) => this.ids.find(key.encoded, id),
     });
     this.alarms = { executor: this.executor, refresh, alarmFailed: context.alarmFailed };
   }
@@ -247,7 +247,6 @@ export class KeyQueues {
     if (this.sections.length > 0 || this.sessions.isFull) this.flush();
     const hasBatch = key.isReady && key.first !== null;
     if (hasBatch && (isLate(key, call) || this.executor.hasHookChanged(key))) this.seal(key);
-    if (call.id !== null && key.isReady) this.ids.awaitLevel(key);
     if (key.isReady) this.prepare(key);
     if (key.isReady) this.run(key, call);
     else this.wait(key, call);
@@ -404,7 +403,7 @@ export class KeyQueues {
   /** Whether nothing is queued or in flight. */
   get isIdle(): boolean {
     const isWritten = this.unproposed + this.sections.length + this.inFlight.size === 0;
-    const isLoaded = this.loader.isIdle && this.ids.waiting.length === 0;
+    const isLoaded = this.loader.isIdle;
     const isChecked = this.checks.checking.size === 0;
     return isWritten && isLoaded && isChecked && this.admission.isIdle && this.deferred.isIdle;
   }
@@ -418,7 +417,7 @@ export class KeyQueues {
     const written = this.inFlight.parts.filter((part) => part instanceof CachedKey);
     const { open, loader, admission, deferred, held } = this;
     const waiting = [...loader.loading, ...admission.waiting, ...deferred.waiting, ...held];
-    return [...open, ...written, ...waiting, ...this.ids.waiting, ...this.checks.checking];
+    return [...open, ...written, ...waiting, ...this.checks.checking];
   }
 
   /** Calls back once the latest entry is applied. Returns `false` if it already is. */
@@ -641,7 +640,6 @@ export class KeyQueues {
     this.loader.clear();
     this.admission.clear();
     this.deferred.clear();
-    this.ids.waiting = [];
     this.checks.clear();
     this.inFlight.clear();
     this.timedMutations = this.executed = this.blocked = 0;
