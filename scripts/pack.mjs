@@ -21,7 +21,7 @@ import { ROOT, run, ScriptError, script } from "./steps.mjs";
 /** Fields of package.json that matter to users of the package. */
 const PUBLIC_FIELDS = [
   ...["name", "version", "description", "license", "type", "engines", "bin"],
-  ...["main", "module", "types", "exports", "typesVersions", "files", "dependencies"],
+  ...["main", "module", "types", "exports", "files", "dependencies"],
   ...["peerDependencies", "peerDependenciesMeta"],
 ];
 /** Maps Rust's libc names to npm's. */

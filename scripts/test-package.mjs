@@ -11,10 +11,6 @@ import { attempt, ROOT, run, script } from "./steps.mjs";
 import { pathWithoutRust } from "./toolchain.mjs";
 
 const PROGRAMS = join(ROOT, "test/repo/package");
-/** `tsc` is TypeScript 7, which lacks the resolution below. */
-const TYPESCRIPT_6 = join(ROOT, "node_modules/typescript/bin/tsc");
-/** TypeScript 5's default resolution for `module: "commonjs"`, as in NestJS 10 projects. */
-const NODE10 = "--module commonjs --moduleResolution node10 --ignoreDeprecations 6.0".split(" ");
 
 /**
  * Runs all checks and returns their counts.
@@ -55,11 +51,9 @@ export async function testPackage() {
     }
     const typeRoots = ["--typeRoots", join(ROOT, "node_modules/@types")];
     await check("programs type-check", bin("tsc"), ["-p", ".", ...typeRoots]);
-    const node10 = ["-p", ".", ...typeRoots, ...NODE10];
-    await check("programs type-check where `exports` are not read", TYPESCRIPT_6, node10);
     const [facade] = tarballs;
     await check("publint", bin("publint"), ["run", "--strict", String(facade)]);
-    await check("are the types wrong", bin("attw"), [String(facade)]);
+    await check("are the types wrong", bin("attw"), [String(facade), "--profile", "node16"]);
     const flags = ["--allow-git=root", "--no-audit", "--no-fund"];
     const sources = ["install", ...flags, await commitSources(project)];
     await check("a git URL asks for Rust", "npm", sources, "Install Rust");

@@ -160,9 +160,7 @@ function tokensOf(option: Record<string, unknown>, environment: Environment, nam
     const given = option[part] ?? undefined;
     if (given !== undefined) return tokenOf(given, `${name}.${part}`);
     const text = readVariable(environment, variable);
-    if (text === undefined) return undefined;
-    // Quotes count towards the minimum length, as they did up to 0.2.0 (format 5).
-    return tokenOf(text.length < TOKEN_LENGTH_MIN ? environment[variable]?.trim() : text, variable);
+    return text === undefined ? undefined : tokenOf(text, variable);
   };
   const token = one("token", "RAFT_KV_ADMIN_TOKEN");
   const readToken = one("readToken", "RAFT_KV_ADMIN_READ_TOKEN");

@@ -3,11 +3,7 @@ import { type Environment, readVariable } from "../../base/environment.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
 import { checkOptions, invalidOption, validateInput } from "../../base/validation.ts";
-import {
-  clientSecretsFromEnvironment,
-  parseSecrets,
-  secretsFromEnvironment,
-} from "../../replica/addon/secret.ts";
+import { parseSecrets, secretsFromEnvironment } from "../../replica/addon/secret.ts";
 import {
   type NodeOptions,
   type NodeSettings,
@@ -123,6 +119,8 @@ function resolveCredentials(
   }
   if (given === "tls") return { tls: resolveTls(options.tls, environment) };
   if (given !== undefined) return { secret: parseSecrets(options[given], given) };
-  const secret = clientSecretsFromEnvironment(environment) ?? secretsFromEnvironment(environment);
+  const secret =
+    secretsFromEnvironment(environment, "RAFT_KV_CLIENT_SECRET") ??
+    secretsFromEnvironment(environment);
   return secret === undefined ? { tls: resolveTls(undefined, environment) } : { secret };
 }

@@ -15,12 +15,7 @@ import {
   optionError,
   validateInput,
 } from "../../base/validation.ts";
-import {
-  clientSecretsFromEnvironment,
-  parseSecrets,
-  type Secrets,
-  secretsFromEnvironment,
-} from "../../replica/addon/secret.ts";
+import { parseSecrets, type Secrets, secretsFromEnvironment } from "../../replica/addon/secret.ts";
 import { type AdminOptions, resolveAdmin } from "./admin-options.ts";
 import { type AdminSettings, isLoopback, splitAddress } from "./admin-settings.ts";
 import {
@@ -287,7 +282,7 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
     secret,
     clientSecret:
       given.clientSecret === undefined
-        ? clientSecretsFromEnvironment(environment)
+        ? secretsFromEnvironment(environment, "RAFT_KV_CLIENT_SECRET")
         : parseSecrets(given.clientSecret, "clientSecret"),
     tls: resolveTls(given.tls, environment),
     insecure: source.take("insecure", "RAFT_KV_INSECURE", flagOrText),
@@ -296,7 +291,6 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
     memory: source.take("memory", "RAFT_KV_MEMORY", parseMemory) ?? defaultMemory(),
     maxClientKeyspaces:
       source.take("maxClientKeyspaces", "RAFT_KV_MAX_CLIENT_KEYSPACES", count) ?? 256,
-    ...literalSettings(given, environment),
     ...times,
     admin: resolveAdmin(given.admin, environment, secret !== undefined),
     ...(backup && { backup }),
@@ -304,22 +298,25 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
     logLevel: source.take("logLevel", "RAFT_KV_LOG_LEVEL", logLevel) ?? "info",
     traceArguments: flag("traceArguments", given.traceArguments),
   };
+  if (given.dataDir === undefined) checkLiteralDataDir(environment);
   checkCombinations(settings);
   return Object.freeze(settings);
 }
 
-/** Up to 0.2.0 (format 5), variables were used verbatim. Keeps those directories reachable. */
-function literalSettings(given: NodeOptions, environment: Environment): Partial<NodeSettings> {
-  const { RAFT_KV_DATA_DIR: path = "" } = environment;
-  const keepsPath = given.dataDir === undefined && path !== unquote(path) && holdsFiles(path);
-  return keepsPath ? { dataDir: path } : {};
+/** Up to 0.5.0, a node could use the variable verbatim. Ignoring its data would start an empty store. */
+function checkLiteralDataDir({ RAFT_KV_DATA_DIR: path = "" }: Environment): void {
+  if (path === unquote(path) || !holdsFiles(path)) return;
+  const message =
+    `RAFT_KV_DATA_DIR has quotes or whitespace, which are ignored, but the directory ${JSON.stringify(path)} ` +
+    `has data. Rename it to ${JSON.stringify(unquote(path))}, or pass it as the option dataDir`;
+  throw new RaftKVError("INVALID_OPTION", message);
 }
 
 function holdsFiles(directory: string): boolean {
   try {
     return readdirSync(directory).length > 0;
   } catch {
-    // Opening an unreadable directory reports the cause. Skipping it would start an empty store.
+    // An unreadable directory may have data too.
     return existsSync(directory);
   }
 }

@@ -31,8 +31,6 @@ import { checkReplicas } from "./checks.ts";
 export interface RaftOptions extends GroupOverrides {
   /** Replicas per shard, capped by the number of nodes. Default 3. */
   readonly replicas?: number;
-  /** Has no effect. To test a module, use `checkValuePerKey` from `raft-kv/testing`. */
-  readonly checkDeterminism?: boolean;
   /**
    * The TTL of values whose commands do not set `context.endsAt`, such as `{ after: 60_000 }`. Like
    * the module, it is not stored with the keyspace, so pass the same on every node. By default,
@@ -105,7 +103,6 @@ export function checkGroupOptions(
 export const RAFT_OPTION_NAMES: readonly string[] = [
   "replicas",
   ...OVERRIDE_NAMES,
-  "checkDeterminism",
   "expiry",
   "localReads",
   "ordered",
@@ -118,7 +115,7 @@ export function checkRaftOptions(options: unknown): void {
   validateInput("INVALID_OPTION", "The options of a keyspace's groups", () => {
     if (!isRecord(options)) throw invalidOption("raftOptions", options, "an object");
     checkNames("option of a keyspace's groups", options, RAFT_OPTION_NAMES);
-    for (const name of ["checkDeterminism", "localReads", "ordered"]) {
+    for (const name of ["localReads", "ordered"]) {
       const flag = options[name];
       if (flag !== undefined && typeof flag !== "boolean") {
         throw invalidOption(name, flag, "true or false");

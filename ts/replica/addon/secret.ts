@@ -94,25 +94,11 @@ export function parseSecrets(value: unknown, name: string): Secrets {
   return new Secrets([...new Set(texts)]);
 }
 
-/** Parses the comma-separated `RAFT_KV_SECRET`, if it is set. @throws `INVALID_OPTION` */
-export function secretsFromEnvironment(environment: Environment): Secrets | undefined {
-  const name = "RAFT_KV_SECRET";
-  const text = readVariable(environment, name);
-  if (text === undefined) return undefined;
-  const split = (list: string) => list.split(",").map((part) => part.trim());
-  // 0.4.0 presents the spelling with quotes. Accepting both keeps such peers connected during a
-  // rolling upgrade.
-  const literal = split(environment[name] ?? "");
-  const unquoted = split(text)
-    .filter((one) => one.length >= SECRET_LENGTH_MIN && !literal.includes(one))
-    .slice(0, Math.max(0, SECRETS_MAX - literal.length));
-  const all = [...literal, ...unquoted];
-  return parseSecrets(all.length > 1 ? all : all[0], name);
-}
-
-/** Parses the comma-separated `RAFT_KV_CLIENT_SECRET`, if it is set. @throws `INVALID_OPTION` */
-export function clientSecretsFromEnvironment(environment: Environment): Secrets | undefined {
-  const name = "RAFT_KV_CLIENT_SECRET";
+/** Parses a variable with comma-separated secrets, if it is set. @throws `INVALID_OPTION` */
+export function secretsFromEnvironment(
+  environment: Environment,
+  name: "RAFT_KV_SECRET" | "RAFT_KV_CLIENT_SECRET" = "RAFT_KV_SECRET",
+): Secrets | undefined {
   const text = readVariable(environment, name);
   if (text === undefined) return undefined;
   return parseSecrets(text.includes(",") ? text.split(",") : text, name);

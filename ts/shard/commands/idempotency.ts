@@ -1,7 +1,6 @@
 /** Idempotency keys: a repeated command returns its first result. */
 import { hash } from "node:crypto";
-import { withLegacyRules } from "../../base/codec/legacy-rules.ts";
-import { decodeValue, encodeBorrowed, encodeValue } from "../../base/codec/value.ts";
+import { encodeBorrowed, encodeValue } from "../../base/codec/value.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
 import type { NewId } from "../format/entry.ts";
 
@@ -24,13 +23,11 @@ export class IdempotencyKey {
   /** Whether the last lookup let the command run. */
   isNew = false;
   private readonly checksum: Uint8Array;
-  private readonly argument: Uint8Array;
 
   constructor(key: Uint8Array, id: string, argument: Uint8Array) {
     const name = sha256(key, encodeBorrowed(id));
     this.request = name.readUIntBE(0, 6) * 16 + ((name[6] as number) >> 4);
     this.name = name;
-    this.argument = argument;
     this.checksum = sha256(name, argument);
   }
 
@@ -54,18 +51,10 @@ export class IdempotencyKey {
   /** The answer to a repeat, given the stored reply. */
   resultIn(reply: Uint8Array): Result {
     const stored = reply.subarray(0, CHECKSUM_BYTES);
-    const matches = (checksum: Uint8Array) => stored.every((byte, at) => byte === checksum[at]);
-    if (matches(this.checksum) || matches(this.legacyChecksum())) {
+    if (stored.every((byte, at) => byte === this.checksum[at]))
       return new EncodedResult(reply.subarray(CHECKSUM_BYTES));
-    }
     const message = "this id was already used on the key with a different argument";
     return new Refusal("REJECTED", message);
-  }
-
-  /** The checksum of this command as sent by a release that encoded Buffers as Uint8Arrays. */
-  private legacyChecksum(): Uint8Array {
-    const argument = withLegacyRules(() => encodeValue(decodeValue(this.argument)));
-    return sha256(this.name, argument);
   }
 }
 

@@ -85,14 +85,3 @@ it("an all-keys command finishes with the code that started it", async () => {
   await binding;
   for (const key of keys) expect(await keyspace.query(key, "read")).toBe("new reads old");
 });
-
-it("checkDeterminism is accepted as a boolean, and has no effect", async () => {
-  const { kv } = await openNode();
-  let calls = 0;
-  const impure: Names = { ...named("impure"), command: () => [`${++calls}`, 1, "value", 1] };
-  const keyspace = await kv.openKeyspace("k", impure, null, policy, { checkDeterminism: true });
-  expect([await keyspace.command("key", "write"), calls]).toEqual(["1", 1]);
-  const wrong = { checkDeterminism: "yes" as never };
-  await expectCode(() => kv.openKeyspace("x", impure, null, policy, wrong), "INVALID_OPTION");
-  await expectCode(() => kv.bindKeyspace("x", impure, null, wrong), "INVALID_OPTION");
-});

@@ -51,14 +51,19 @@ test.each(["RAFT_KV_SECRET", "RAFT_KV_ADMIN_TOKEN", "RAFT_KV_TLS_CA"])(
   },
 );
 
-test("a directory with data under the verbatim name still opens", async () => {
+test("a directory with data under the verbatim name is not silently replaced by an empty one", () => {
   const dataDir = join(scratchDirectory(), "data\r");
-  const first = await openNode({ dataDir });
-  const { clusterId } = await first.fleet.admin.status();
-  await first.close();
-  vi.stubEnv("RAFT_KV_DATA_DIR", dataDir);
-  const second = await openNode({ dataDir: undefined });
-  expect(await second.fleet.admin.status()).toMatchObject({ clusterId });
+  const environment = { RAFT_KV_DATA_DIR: dataDir };
+  mkdirSync(dataDir);
+  expect(resolveNodeOptions({}, environment).dataDir).toBe(dataDir.trim());
+  writeFileSync(join(dataDir, "format"), "10\n");
+  expect(() => resolveNodeOptions({}, environment)).toThrow(/RAFT_KV_DATA_DIR .* Rename it/);
+  expect(resolveNodeOptions({ dataDir }, environment).dataDir).toBe(dataDir);
+});
+
+test.each(["RAFT_KV_SECRET", "RAFT_KV_ADMIN_TOKEN"])("quotes do not lengthen %s", (name) => {
+  const short = SECRET.slice(0, 15);
+  expect(() => resolveNodeOptions({ admin: {} }, { [name]: `"${short}"` })).toThrow(name);
 });
 
 test("a cluster name matches its other spellings, on disk and between nodes", async () => {
@@ -72,7 +77,10 @@ test("a cluster name matches its other spellings, on disk and between nodes", as
   );
 });
 
-test.each([SECRET, `"${SECRET}"`])("a quoted secret joins a peer that has %s", async (secret) => {
+test.each([
+  { peer: "has it without quotes", secret: SECRET },
+  { peer: "accepts both spellings, as 0.5.0 does", secret: [`"${SECRET}"`, SECRET] },
+])("a quoted secret joins a peer that $peer", async ({ secret }) => {
   const seeds = await freeAddresses(1);
   await openNode({ listen: seeds[0], secret });
   vi.stubEnv("RAFT_KV_SECRET", `"${SECRET}"`);
