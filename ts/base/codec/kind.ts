@@ -137,7 +137,7 @@ function builtInKind(value: object): BuiltInKind | null {
   if (types.isRegExp(value)) return "regexp";
   if (types.isArrayBuffer(value)) return isDetached(value) ? null : "arrayBuffer";
   if (types.isBoxedPrimitive(value)) return types.isSymbolObject(value) ? null : "boxed";
-  return types.isNativeError(value) && !(value instanceof DOMException) ? "error" : null;
+  return Error.isError(value) && !(value instanceof DOMException) ? "error" : null;
 }
 
 /** Names what the application has added to a built-in type, and its encoding has no place for. */

@@ -19,14 +19,8 @@ const NATIVE_READ_FROM = 17;
 /** This many characters take at most 127 bytes of UTF-8, so the length fits in one byte. */
 const WIDE_LOOP_MAX = 42;
 const { fromCharCode } = String;
-/**
- * What `Buffer#toString` calls. Unlike that method they accept any byte array, and wrapping one in
- * a Buffer would take longer than decoding a short string.
- */
-const { latin1Slice, ucs2Slice } = Buffer.prototype as Record<
-  "latin1Slice" | "ucs2Slice",
-  (this: Uint8Array, start: number, end: number) => string
->;
+/** It accepts any byte array. Wrapping one in a Buffer would take longer than decoding a short string. */
+const bufferToString: Buffer["toString"] = Buffer.prototype.toString;
 const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** Writes a text with its tag. */
@@ -157,12 +151,12 @@ export function readText(r: Reader, tag: number): string {
     r.at = end;
     return length < NATIVE_READ_FROM
       ? latin1(r.bytes, at, length)
-      : latin1Slice.call(r.bytes, at, end);
+      : bufferToString.call(r.bytes, "latin1", at, end);
   }
   if (tag === TAG.latin1) {
     const length = readLength(r, 1);
     const at = take(r, length);
-    return latin1Slice.call(r.bytes, at, at + length);
+    return bufferToString.call(r.bytes, "latin1", at, at + length);
   }
   if (tag === TAG.utf8) {
     const length = readLength(r, 1);
@@ -176,7 +170,7 @@ export function readText(r: Reader, tag: number): string {
   if (tag === TAG.utf16) {
     const length = readLength(r, 2) * 2;
     const at = take(r, length);
-    return ucs2Slice.call(r.bytes, at, at + length);
+    return bufferToString.call(r.bytes, "utf16le", at, at + length);
   }
   throw corrupted("a text is missing", r.at);
 }

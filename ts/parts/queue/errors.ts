@@ -1,5 +1,5 @@
 /** The errors with which jobs fail, and their description as text. */
-import { inspect, types } from "node:util";
+import { inspect } from "node:util";
 
 /** Throw this from a handler to make the job a dead letter without further attempts. */
 export class UnrecoverableError extends Error {
@@ -108,5 +108,5 @@ export function toError(thrown: unknown): Error {
 }
 
 function isError(thrown: unknown): thrown is Error {
-  return types.isNativeError(thrown) || thrown instanceof Error;
+  return Error.isError(thrown) || thrown instanceof Error;
 }

@@ -4,7 +4,6 @@
  * The original is never exposed, because it may reference replicated state. The copy is never
  * replicated, because stacks differ between nodes. These functions never throw.
  */
-import { isNativeError } from "node:util/types";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { withoutStack } from "../../base/errors.ts";
 import { THROWN_MESSAGE_CHARACTERS_MAX } from "../../base/limits.ts";
@@ -73,8 +72,8 @@ function withProperties(
   for (const name of propertyNames(error as object)) {
     try {
       const value: unknown = Reflect.get(error as object, name);
-      if (value === undefined || (isNativeError(value) && depth === CAUSES_MAX)) continue;
-      const copy = isNativeError(value) ? stringsOf(value, true) : encodeValue(value);
+      if (value === undefined || (Error.isError(value) && depth === CAUSES_MAX)) continue;
+      const copy = Error.isError(value) ? stringsOf(value, true) : encodeValue(value);
       const content = copy instanceof Uint8Array ? copy : (copy ?? []).join("");
       const bytes = Buffer.byteLength(name) + Buffer.byteLength(content);
       if (copy === undefined || bytes > budget.bytes) continue;

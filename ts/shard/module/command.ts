@@ -1,5 +1,5 @@
 /** Calls a module's `command` callback and validates its return value. */
-import { isNativeError, isPromise } from "node:util/types";
+import { isPromise } from "node:util/types";
 import {
   checkStorable,
   copyValue,
@@ -147,7 +147,7 @@ export class CommandRunner {
       ignoreRejection(thrown);
       problem = describeThrown(thrown);
       // `instanceof` alone could throw for a Proxy.
-      const isMalformed = isNativeError(thrown) && thrown instanceof MalformedOutcome;
+      const isMalformed = Error.isError(thrown) && thrown instanceof MalformedOutcome;
       if (isCalling && !isMalformed) cause = thrown;
     }
     context.entry = null;

@@ -1,5 +1,5 @@
 /** Describes application values in error messages. These functions never throw. */
-import { isNativeError, isPromise, isUint8Array } from "node:util/types";
+import { isPromise, isUint8Array } from "node:util/types";
 import { copyString } from "../../replica/machine/thrown.ts";
 
 /** Longer keys and error messages are truncated. */
@@ -22,7 +22,7 @@ export function describeOwner(name: string, key: unknown): string {
 
 /** Also recognizes errors from another realm, such as Node.js's own errors under Jest. */
 export function isError(thrown: unknown): thrown is Error {
-  return isNativeError(thrown) || thrown instanceof Error;
+  return Error.isError(thrown) || thrown instanceof Error;
 }
 
 /** Formats any thrown value for a message. */
