@@ -101,8 +101,8 @@ export class BurstOptions implements CommandOptions {
 /** Validates a single-value command's options and adds defaults. @throws `INVALID_OPTION` */
 export function resolveCommandOptions(options: CommandOptions | undefined): CallSettings {
   if (options === undefined) return DEFAULT_CALL;
-  if (options instanceof BurstOptions) return options.settings;
   return validateInput("INVALID_OPTION", "The options of a call", () => {
+    if (options instanceof BurstOptions) return options.settings;
     const settings = complete(options, COMMAND_NAMES);
     return options.id === undefined ? settings : { id: checkedId(options.id), ...settings };
   });
