@@ -51,8 +51,8 @@ describe("admin operations over HTTP", () => {
     for (const [path, body] of wrong) {
       expect(await code(`/v1/${path}`, body), path).toBe("INVALID_ARGUMENT");
     }
-    // The CLIs of 0.1.0 and 0.2.0 (format 5) ask for no number of pieces.
-    expect(await code("/v1/backup/next", { reading: "none" })).toBe("CLUSTER_MISMATCH");
+    // The CLIs of 0.4.0 and earlier do not say whether they want groups.
+    expect(await code("/v1/backup/describe", {})).toBe("CLUSTER_MISMATCH");
     expect(await code("/v1/backup/open", { keyspace: "kw", from: 0 })).toBe("NO_SUCH_KEYSPACE");
     const place = { keyspace: "kw", entries: "" };
     expect(await code("/v1/restore/place", place)).toBe("NO_SUCH_KEYSPACE");

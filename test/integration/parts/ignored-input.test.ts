@@ -232,9 +232,10 @@ it("returns a Buffer as a Buffer on every node, also under a Buffer key", async 
   }
 });
 
-it("matches an idempotency key recorded when Buffers were encoded as Uint8Arrays", async () => {
+it("repeats an idempotency key only with the same bytes in the same type", async () => {
   const send = (bytes: Uint8Array) => api.values.command("upload", bytes, { id: "once" });
   await send(Uint8Array.of(1));
-  expect(await send(Buffer.of(1))).toStrictEqual(Uint8Array.of(1));
-  await expect(send(Buffer.of(2))).rejects.toThrow("different");
+  expect(await send(Uint8Array.of(1))).toStrictEqual(Uint8Array.of(1));
+  await expect(send(Buffer.of(1))).rejects.toThrow("different");
+  await expect(send(Uint8Array.of(2))).rejects.toThrow("different");
 });
