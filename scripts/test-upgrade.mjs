@@ -21,6 +21,7 @@ const LOADS = [
   ["--transactions"],
   ["--queue"],
   ["--indexes"],
+  ["--shop"],
 ];
 
 const { values } = parseArgs({
