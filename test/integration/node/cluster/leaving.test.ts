@@ -250,10 +250,14 @@ it("a leaving node continues to leave if it responds again before the purge comp
 
 /** Deactivates two nodes while the third has not called `init`, and checks their warning. */
 async function leavingBeforeInit(options: NodeOptions) {
-  const { nodes } = await startCluster(3, options, scratchDirectory);
-  const [staying, ...others] = nodes as [RaftKVNode, RaftKVNode, RaftKVNode];
+  const { nodes: others, addresses: seeds } = await startCluster(2, options, scratchDirectory);
   for (const { kv } of others) await kv.init();
-  await waitForPlacement(nodes);
+  // A node that is there when the directory starts gets a replica of it, even without `init`.
+  const [listen] = (await freeAddresses(1)) as [string];
+  const dataDir = scratchDirectory();
+  const staying = newNode({ ...QUICK_CLUSTER, ...options, dataDir, listen, seeds });
+  await staying.fleet.activate("a");
+  await waitForPlacement([staying, ...others]);
   const { nodeId, nodeName } = coreOf(staying);
   // With this node reachable, the second request to leave would be rejected.
   await staying.close();
@@ -263,9 +267,10 @@ async function leavingBeforeInit(options: NodeOptions) {
     all(({ fleet }) => !isReachable(fleet, nodeId)),
   );
   const wanted = `call RaftKV.init() on ${nodeName}`;
-  const warning = new Promise((resolve) =>
-    others[0].kv.events.on("warning", ({ message }) => message.endsWith(wanted) && resolve(wanted)),
-  );
+  const warning = new Promise((resolve) => {
+    for (const { kv } of others)
+      kv.events.on("warning", ({ message }) => message.endsWith(wanted) && resolve(wanted));
+  });
   const leaving = Promise.all(others.map(({ fleet }) => fleet.deactivate()));
   await eventually(
     "both to leave",
