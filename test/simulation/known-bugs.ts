@@ -243,7 +243,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     name: "the retry results of a range are not handed off",
     inject: () => forgeCertificates({ results: NONE }),
     violation: /took effect 2 times/,
-    seed: 12,
+    seed: 7,
   },
   {
     name: "a range is opened without its certificate and its keys",
@@ -282,7 +282,7 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     inject: () => patch(Replica.prototype, "expose", () => () => undefined),
     violation: /missed .*, which was acknowledged/,
     tasks: ["listings"],
-    seed: 28,
+    seed: 10,
   },
   {
     name: "a leader's lease is always valid",
