@@ -21,15 +21,17 @@ import type {
   RestoreOptions,
   RestoreView,
 } from "./backup-file/types.ts";
-import { command, get, type KeysOptions, keys, query } from "./data.ts";
 import { invalidInput, requireString } from "./input.ts";
 import { findKeyspace, findLatest } from "./lookup.ts";
-import { type DrainOptions, drain, safeToStop, transferLeader } from "./maintenance.ts";
-import { groups, keyspaceViews, nodes, shardViews, status, top } from "./overview.ts";
+import { command, get, type KeysOptions, keys, query } from "./operations/data.ts";
+import { type DrainOptions, drain, safeToStop, transferLeader } from "./operations/maintenance.ts";
+import { mergeShard, splitShard } from "./operations/resharding.ts";
+import { schedules } from "./operations/schedules.ts";
+import { finalizeUpgrade } from "./operations/upgrade.ts";
+import { verify } from "./operations/verify.ts";
 import type { AdminPorts } from "./ports.ts";
-import { mergeShard, splitShard } from "./resharding.ts";
-import { schedules } from "./schedules.ts";
-import { sysdump } from "./sysdump.ts";
+import { groups, keyspaceViews, nodes, shardViews, status, top } from "./status/overview.ts";
+import { sysdump } from "./status/sysdump.ts";
 import type {
   DrainView,
   GroupView,
@@ -48,8 +50,6 @@ import type {
   UpgradeView,
   VerifyView,
 } from "./types.ts";
-import { finalizeUpgrade } from "./upgrade.ts";
-import { verify } from "./verify.ts";
 
 /** `RaftFleet.recoverGroups` of the node. */
 export type Recover = (options: RecoverOptions) => Promise<RecoveryResult>;

@@ -8,8 +8,6 @@ import { emptyReport } from "../cluster/directory/commands.ts";
 import type { DirectoryShard, KeyspaceEntry } from "../cluster/directory/state.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
-import { groupAsKeyspace } from "./backup/groups.ts";
-import { isSavedGroup } from "./backup-file/group-names.ts";
 import type { Registration } from "./backup-file/ports.ts";
 import { shortName } from "./format.ts";
 import type { AdminPorts } from "./ports.ts";
@@ -82,17 +80,12 @@ export function withKeyspace<T>(
   return ports.afterLookup(name, () => use(findKeyspace(ports, name)));
 }
 
-/**
- * Finds a keyspace, or a group under its name in a backup, only if it is still the same registration.
- *
- * @throws `NO_SUCH_KEYSPACE`, `NOT_ACTIVE`
- */
-export function findRegistered(
+/** Finds a keyspace, if it is still the same registration. @throws As `findKeyspace` */
+export function findSameKeyspace(
   ports: AdminPorts,
   { name, number }: Registration,
   work: "backup" | "snapshot" | "restore" | "split" | "merge",
 ): KeyspaceEntry {
-  if (isSavedGroup(name)) return groupAsKeyspace(ports, { name, number }, work);
   if (number === undefined) return findKeyspace(ports, name);
   const keyspace = ports.directory().keyspaces.get(name);
   if (keyspace?.number === number) return keyspace;

@@ -23,9 +23,7 @@ import type { BackupScans } from "./backup/scans.ts";
 import type { ShardIdCalls } from "./backup/shard-ids.ts";
 import type { KeyspaceDescription } from "./backup-file/ports.ts";
 import type { ValuePreview } from "./browse-types.ts";
-import type { IndexPorts } from "./indexes/ports.ts";
-import type { QueueMonitor } from "./queues/monitor.ts";
-import type { NodeReports } from "./reports.ts";
+import type { NodeReports } from "./reports/reports.ts";
 import type { ShardInformation } from "./types.ts";
 
 /** Up to a limit of a keyspace's keys, and their total number. */
@@ -47,6 +45,32 @@ export interface ScheduleReads {
   keys(keyspace: string, limit: number): Promise<KeySample>;
   /** @throws if no replica is available */
   value(keyspace: string, key: unknown): Promise<unknown>;
+}
+
+/** As `KeyspaceIndex.status` returns it. */
+export interface IndexState extends IndexDefinition {
+  readonly progress: number;
+  readonly isReady: boolean;
+  readonly invalid: number;
+  readonly invalidKeys: readonly Key[];
+}
+
+/** The calls of `KeyspaceIndex`, which validate their options, and need no module. */
+export interface IndexPorts {
+  all(keyspace: string): Promise<readonly IndexState[]>;
+  status(keyspace: string, index: string): Promise<IndexState>;
+  list(
+    keyspace: string,
+    index: string,
+    options: object,
+  ): Promise<{
+    readonly entries: readonly { readonly key: unknown; readonly value: unknown }[];
+    readonly cursor: string | null;
+  }>;
+  count(keyspace: string, index: string, options: object): Promise<number>;
+  /** Resolves after the build. @throws `UNIQUE_VIOLATION` with `duplicates` */
+  add(keyspace: string, index: IndexDefinition): Promise<void>;
+  drop(keyspace: string, index: string): Promise<void>;
 }
 
 /** Access to the active node, implemented in `node/`. */
@@ -154,9 +178,4 @@ export interface AdminPorts {
   query(keyspace: string, key: Key, argument: unknown): Promise<unknown>;
   /** @throws `CLOSED` or the storage error if the node no longer receives cluster updates */
   checkFollows(): void;
-}
-
-/** `AdminPorts` with the queues, whose handles only the node's lifecycle can create. */
-export interface QueuePorts extends AdminPorts {
-  readonly queues: QueueMonitor;
 }

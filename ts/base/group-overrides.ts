@@ -43,3 +43,13 @@ export function checkOverrides({ durability, electionTimeout }: GroupOverrides):
   const allowed = `whole milliseconds from 1 to ${OPTION_TIME_MAX_MS}`;
   throw invalidOption("electionTimeout", electionTimeout, allowed);
 }
+
+/** Requires a group's election timeout to be at least the node's. @throws `INVALID_OPTION` */
+export function checkElectionTimeout(
+  node: { readonly electionTimeout: number },
+  { electionTimeout }: GroupOverrides,
+): void {
+  if (electionTimeout === undefined || electionTimeout >= node.electionTimeout) return;
+  const allowed = `no shorter than the nodes' own (${node.electionTimeout}), on which their leases depend: lower it on the nodes, and raise it for the groups that need more`;
+  throw invalidOption("electionTimeout", electionTimeout, allowed);
+}

@@ -2,9 +2,9 @@
 export type { AdminFunctions } from "../admin/admin.ts";
 export type { RestorePoint } from "../admin/backup-file/points/catalog.ts";
 export type * from "../admin/backup-file/types.ts";
-export type { KeysOptions } from "../admin/data.ts";
-export type { GroupWithoutLeader, MemberState } from "../admin/group-survey.ts";
-export type { DrainOptions } from "../admin/maintenance.ts";
+export type { KeysOptions } from "../admin/operations/data.ts";
+export type { DrainOptions } from "../admin/operations/maintenance.ts";
+export type { GroupWithoutLeader, MemberState } from "../admin/reports/group-survey.ts";
 export type * from "../admin/types.ts";
 export type { Key, KeyRefusal } from "../base/codec/key.ts";
 export type { KeyPrefix } from "../base/codec/key-prefix.ts";
@@ -62,33 +62,6 @@ export type {
   TransactionOptions,
 } from "../config/options/call-options.ts";
 export type { ClientOptions } from "../config/options/client-options.ts";
-export {
-  type DeepReadonly,
-  type DeepWritable,
-  defineModel,
-  type Model,
-  type ModelContext,
-  type ModelDefinition,
-  type ModelFunctions,
-  type ModelQueryContext,
-} from "../config/options/define-model.ts";
-export {
-  type ArgumentOf,
-  type CalledAs,
-  type CallOf,
-  type CommandFunction,
-  defineValue,
-  type ExactCall,
-  type ExactEntries,
-  type ExactList,
-  type MethodsOf,
-  type ModuleOptions,
-  type NamedCall,
-  type NamedCalls,
-  type QueryFunction,
-  type ResultOf,
-  type RetOf,
-} from "../config/options/define-value.ts";
 export type {
   ExactTerms,
   IndexListOptions,
@@ -146,6 +119,33 @@ export type {
 } from "./api/transactions.ts";
 export type { DelayCloseOptions } from "./close-delays.ts";
 export type { IndexStatus } from "./keyspaces/declared-indexes.ts";
+export {
+  type DeepReadonly,
+  type DeepWritable,
+  defineModel,
+  type Model,
+  type ModelContext,
+  type ModelDefinition,
+  type ModelFunctions,
+  type ModelQueryContext,
+} from "./models/define-model.ts";
+export {
+  type ArgumentOf,
+  type CalledAs,
+  type CallOf,
+  type CommandFunction,
+  defineValue,
+  type ExactCall,
+  type ExactEntries,
+  type ExactList,
+  type MethodsOf,
+  type ModuleOptions,
+  type NamedCall,
+  type NamedCalls,
+  type QueryFunction,
+  type ResultOf,
+  type RetOf,
+} from "./models/define-value.ts";
 export type { MetricsOptions } from "./node-metrics.ts";
 export type { Readiness } from "./readiness.ts";
 export type { CallTrace } from "./traces.ts";

@@ -1,5 +1,5 @@
 /** The readiness check behind `/readyz`. */
-import { catchUpProblems } from "../admin/diagnostics/lag.ts";
+import { catchUpProblems } from "../admin/reports/lag.ts";
 import { isInMemory } from "../base/durability.ts";
 import { describeModuleOwner, type FleetGroup } from "../cluster/placement/group.ts";
 import { FLEET_GROUP, hasModule } from "../cluster/placement/state.ts";

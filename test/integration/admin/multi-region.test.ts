@@ -1,6 +1,6 @@
 /** Node reports allow for the quorum latency of multi-region clusters. */
 import { afterEach, expect, test, vi } from "vitest";
-import { NodeReports, type ReportsContext } from "../../../ts/admin/reports.ts";
+import { NodeReports, type ReportsContext } from "../../../ts/admin/reports/reports.ts";
 import { ClientRegistry } from "../../../ts/admin/traffic/registry.ts";
 
 afterEach(() => void vi.useRealTimers());

@@ -1,6 +1,6 @@
 /** The schedule summary in `status`. */
 import { expect, test } from "vitest";
-import { SCHEDULES_READ_MAX, SCHEDULES_SHOWN_MAX } from "../../../ts/admin/schedules-view.ts";
+import { SCHEDULES_READ_MAX, SCHEDULES_SHOWN_MAX } from "../../../ts/admin/status/schedules.ts";
 import { scheduleModule } from "../../../ts/calls/schedules/module.ts";
 import type { ScheduleView } from "../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";

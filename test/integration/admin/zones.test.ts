@@ -1,6 +1,6 @@
 /** The warning that the cluster's quorum depends on one zone. */
 import { expect, it } from "vitest";
-import { zoneWarnings } from "../../../ts/admin/diagnostics/zones.ts";
+import { zoneWarnings } from "../../../ts/admin/status/zones.ts";
 import { Fleet } from "../../unit/cluster/placement/harness.ts";
 
 it.each([

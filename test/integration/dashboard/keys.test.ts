@@ -1,8 +1,8 @@
 /** The key browser's routes and the access that they require. */
 import { describe, expect, test } from "vitest";
-import { BROWSE_PAGE_KEYS, BROWSE_SCAN_KEYS_MAX } from "../../../ts/admin/browse.ts";
 import type { BrowsedKey, BrowsedPage } from "../../../ts/admin/browse-types.ts";
 import { DATA_PATHS } from "../../../ts/admin/dashboard/types.ts";
+import { BROWSE_PAGE_KEYS, BROWSE_SCAN_KEYS_MAX } from "../../../ts/admin/operations/browse.ts";
 import { type Key, openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { post, READ_TOKEN, sendRequest, TOKEN } from "../admin/support/requests.ts";
 import { startRaftKv } from "../cli/support.ts";

@@ -4,7 +4,7 @@ import { PointScheduler } from "../../../ts/admin/backup/point-scheduler.ts";
 import {
   type RestorePointFacts,
   restorePointFindings,
-} from "../../../ts/admin/diagnostics/restore-points.ts";
+} from "../../../ts/admin/status/restore-points.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import { pause } from "../../../ts/base/flow/deadline.ts";
 import {

@@ -1,6 +1,7 @@
 /** Reports of calls from clients to members, over links that lose requests and replies. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import type { NodeReport } from "../../../ts/admin/reports.ts";
+import type { NodeReport } from "../../../ts/admin/reports/reports.ts";
+import { mergeClients, sumCalls } from "../../../ts/admin/status/traffic.ts";
 import { callsView } from "../../../ts/admin/traffic/counts.ts";
 import {
   CLIENTS_REMEMBERED_MAX,
@@ -9,7 +10,6 @@ import {
   REPORT_INTERVAL_MS,
 } from "../../../ts/admin/traffic/registry.ts";
 import { CallReporter, REPORT_RETRY_MS } from "../../../ts/admin/traffic/reporter.ts";
-import { mergeClients, sumCalls } from "../../../ts/admin/traffic/totals.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import type { RpcHandler, RpcMessage } from "../../../ts/calls/rpc/node-rpc.ts";
 

@@ -1,7 +1,7 @@
 /** When the feature level rises by itself. Level 5 stands for that of a release with new features. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { upgradeText } from "../../../ts/admin/format.ts";
-import { upgradeView } from "../../../ts/admin/upgrade.ts";
+import { upgradeView } from "../../../ts/admin/operations/upgrade.ts";
 import { LEVEL_RETRY_MS, LevelRaiser } from "../../../ts/cluster/membership/level-raiser.ts";
 import type { FleetCommand } from "../../../ts/cluster/placement/commands.ts";
 import {

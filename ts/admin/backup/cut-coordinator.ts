@@ -1,4 +1,5 @@
 /** Coordinates the pause of cross-shard transactions that a backup, snapshot or keyspace removal needs. */
+
 import { randomUUID } from "node:crypto";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause, within } from "../../base/flow/deadline.ts";
@@ -14,9 +15,9 @@ import { routedShards } from "../../cluster/groups/availability.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Cut, CutHandle, CutKeyspace, CutSource } from "../backup-file/ports.ts";
-import { findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { PausedShard, Purpose } from "./cut-participant.ts";
+import { findRegistered } from "./groups.ts";
 import { leaderOf, noCode, toOpenedRange } from "./leaders.ts";
 import type { PinRequest } from "./scans.ts";
 

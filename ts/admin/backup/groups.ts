@@ -10,7 +10,7 @@ import {
   isApplicationGroup,
   isNativeGroup,
 } from "../../cluster/placement/group.ts";
-import { groupOf, savedNameOf } from "../backup-file/group-names.ts";
+import { groupOf, isSavedGroup, savedNameOf } from "../backup-file/group-names.ts";
 import type {
   BackupSource,
   KeyspaceDescription,
@@ -19,6 +19,7 @@ import type {
   TargetKeyspace,
 } from "../backup-file/ports.ts";
 import type { Omission } from "../backup-file/types.ts";
+import { findSameKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 
 /** Brings the local copy of the fleet up to date, with a command that changes nothing. */
@@ -45,8 +46,21 @@ export function describeGroups(ports: AdminPorts): {
   return { groups, omitted };
 }
 
+/**
+ * Finds a keyspace, or a group under its name in a backup, if it is still the same registration.
+ *
+ * @throws `NO_SUCH_KEYSPACE`, `NOT_FOUND`, `NOT_ACTIVE`
+ */
+export function findRegistered(
+  ports: AdminPorts,
+  saved: Registration,
+  work: "backup" | "snapshot" | "restore",
+): KeyspaceEntry {
+  return (isSavedGroup(saved.name) ? groupAsKeyspace : findSameKeyspace)(ports, saved, work);
+}
+
 /** A group as a keyspace with one shard. Its number is the group's ID. @throws `NOT_FOUND` */
-export function groupAsKeyspace(
+function groupAsKeyspace(
   ports: AdminPorts,
   { name, number }: Registration,
   work: string,

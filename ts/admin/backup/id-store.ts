@@ -14,8 +14,8 @@ import type { HashRange } from "../../shard/protocol/status.ts";
 import { isSavedGroup } from "../backup-file/group-names.ts";
 import type { IdPage, IdQuery, IdStore } from "../backup-file/id-store.ts";
 import type { Registration } from "../backup-file/ports.ts";
-import { findRegistered } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
+import { findRegistered } from "./groups.ts";
 import { historyOf, leaderOf } from "./leaders.ts";
 
 /** Follows splits, merges and failovers, for a bounded time per call. */

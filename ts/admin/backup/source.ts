@@ -17,11 +17,11 @@ import {
   type Registration,
   type SourceKeyspace,
 } from "../backup-file/ports.ts";
-import { findKeyspace, findRegistered } from "../lookup.ts";
-import { keyspaceViews } from "../overview.ts";
+import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
+import { keyspaceViews } from "../status/overview.ts";
 import { CutCoordinator } from "./cut-coordinator.ts";
-import { describeGroups, syncFleet } from "./groups.ts";
+import { describeGroups, findRegistered, syncFleet } from "./groups.ts";
 import { ClusterIdStore } from "./id-store.ts";
 import { leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
 

@@ -35,9 +35,9 @@ import type {
   TargetKeyspace,
   WantedKeyspace,
 } from "../backup-file/ports.ts";
-import { findKeyspace, findRegistered } from "../lookup.ts";
+import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
-import { addGroups, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
+import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
 import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */

@@ -2,9 +2,9 @@
 
 import { type PreviewOptions, previewOf } from "../../base/codec/preview.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { browse, IN_TABLE, inspectKey } from "../browse.ts";
 import type { AdminRequest, AdminResponse, Route } from "../http/route.ts";
-import type { QueuePorts } from "../ports.ts";
+import { browse, IN_TABLE, inspectKey } from "../operations/browse.ts";
+import type { QueuePorts } from "../queues/monitor.ts";
 import { jobView, listJobs } from "../queues/operations.ts";
 import type { Json } from "../types.ts";
 import { DATA_PATHS, type ListedJob } from "./types.ts";

@@ -1,7 +1,7 @@
 /** The queue routes. Counts are monitoring data; jobs and changes need the rights of `command`. */
 
 import { toJson } from "../json.ts";
-import type { QueuePorts } from "../ports.ts";
+import type { QueuePorts } from "../queues/monitor.ts";
 import {
   changeQueue,
   drainQueue,

@@ -6,10 +6,9 @@ import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { invalidInput, requireString } from "../input.ts";
 import { fromJson, toJson } from "../json.ts";
 import { withKeyspace } from "../lookup.ts";
-import { byName } from "../overview.ts";
-import type { AdminPorts } from "../ports.ts";
+import type { AdminPorts, IndexState } from "../ports.ts";
+import { byName } from "../status/overview.ts";
 import type { Json } from "../types.ts";
-import type { IndexState } from "./ports.ts";
 import type { CheckedIndexView, IndexDetails, IndexPageView } from "./types.ts";
 
 /** An operation's unchecked arguments. */

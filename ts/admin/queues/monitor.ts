@@ -1,6 +1,8 @@
 /** Reads the status of all queues for metrics and the dashboard. */
+
 import { RaftKVError } from "../../base/errors.ts";
 import { within } from "../../base/flow/deadline.ts";
+import type { AdminPorts } from "../ports.ts";
 import type { QueueSource } from "./ports.ts";
 import type { JobOutcomes, QueueStatus, QueueView } from "./types.ts";
 
@@ -116,4 +118,9 @@ function newEntry(): Entry {
     isOutdated: true,
     pending: undefined,
   };
+}
+
+/** `AdminPorts` with the queues, whose handles only the node's lifecycle can create. */
+export interface QueuePorts extends AdminPorts {
+  readonly queues: QueueMonitor;
 }

@@ -2,9 +2,8 @@
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { invalidInput, requireString } from "../input.ts";
 import { withKeyspace } from "../lookup.ts";
-import type { QueuePorts } from "../ports.ts";
 import type { Json } from "../types.ts";
-import { readStatus } from "./monitor.ts";
+import { type QueuePorts, readStatus } from "./monitor.ts";
 import type { ManagedQueue, StoredJob } from "./ports.ts";
 import {
   JOB_STATES,

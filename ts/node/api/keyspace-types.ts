@@ -1,10 +1,10 @@
 /** The types that a keyspace's handle takes from its module's `NamedCalls`, if it has any. */
 import type { Key } from "../../base/codec/key.ts";
 import type { CallOptions } from "../../config/options/call-options.ts";
-import type { CallOf, ResultOf } from "../../config/options/define-value.ts";
 import type { ExactTerms, IndexListOptions } from "../../config/options/index-options.ts";
 import type { AnyIndexTerms, IndexShape, IndexTerms } from "../../config/options/index-types.ts";
 import type { ListEntry, ListPage, PrefixOf } from "../../config/options/list-options.ts";
+import type { CallOf, ResultOf } from "../models/define-value.ts";
 import type { KeyspaceIndex } from "./keyspace-index.ts";
 
 /** A member of one of the properties that carry a handle's types, or `Otherwise`. */

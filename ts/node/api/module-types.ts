@@ -1,6 +1,7 @@
 /** The types of a module's keyspace and hook. */
-import type { CalledAs } from "../../config/options/define-value.ts";
+
 import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
+import type { CalledAs } from "../models/define-value.ts";
 import type { Keyspace } from "./keyspace.ts";
 
 /**

@@ -5,8 +5,8 @@ import { extraArgumentProblem, isCallOptions } from "../../base/extra-arguments.
 import { checkArguments, optionError } from "../../base/validation.ts";
 import { refuse } from "../../calls/call.ts";
 import type { CommandOptions } from "../../config/options/call-options.ts";
-import type { NamedModule } from "../../config/options/define-value.ts";
-import type { ParameterUse } from "../../config/options/parameter-use.ts";
+import type { NamedModule } from "../models/define-value.ts";
+import type { ParameterUse } from "../models/parameter-use.ts";
 import { Keyspace, type NodeOrClient } from "./keyspace.ts";
 
 type Kind = "command" | "query";

@@ -2,14 +2,18 @@
 
 import type { AdminFunctions } from "../../admin/admin.ts";
 import { dashboardUrl } from "../../admin/dashboard/url.ts";
-import type { GroupWithoutLeader } from "../../admin/group-survey.ts";
+import type { GroupWithoutLeader } from "../../admin/reports/group-survey.ts";
 import type { RecoverOptions } from "../../admin/types.ts";
-import { checkElectionTimeout } from "../../admin/versions.ts";
 import { copyArgument, encodeQuery } from "../../base/codec/argument.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { checkOverrides, OVERRIDE_NAMES, pickOverrides } from "../../base/group-overrides.ts";
+import {
+  checkElectionTimeout,
+  checkOverrides,
+  OVERRIDE_NAMES,
+  pickOverrides,
+} from "../../base/group-overrides.ts";
 import { checkNames, isRecord, validateInput } from "../../base/validation.ts";
 import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { type CallSettings, callError, inTurn, OWN_CALL, queryError } from "../../calls/call.ts";

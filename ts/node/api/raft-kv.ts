@@ -1,6 +1,6 @@
 /** The `RaftKV` API. */
 
-import { markSchedules } from "../../admin/schedules.ts";
+import { markSchedules } from "../../admin/operations/schedules.ts";
 import type { ShardInformation } from "../../admin/types.ts";
 import { copyArgument } from "../../base/codec/argument.ts";
 import type { Key, KeyRefusal } from "../../base/codec/key.ts";
@@ -41,7 +41,6 @@ import {
   checkModuleVersion,
   checkPolicy,
 } from "../../config/options/checks.ts";
-import { type CalledAs, NamedModule } from "../../config/options/define-value.ts";
 import {
   type Declaring,
   type HookOrOptions,
@@ -67,6 +66,7 @@ import {
   routesLookup,
 } from "../keyspaces/name-lookups.ts";
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
+import { type CalledAs, NamedModule } from "../models/define-value.ts";
 import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { RAFT_KV_GUARDS } from "./guards.ts";
 import type { NodeOrClient } from "./keyspace.ts";

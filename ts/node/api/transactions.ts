@@ -21,7 +21,7 @@ import {
   resolveTransactionOptions,
   type TransactionOptions,
 } from "../../config/options/call-options.ts";
-import type { ResultOf } from "../../config/options/define-value.ts";
+import type { ResultOf } from "../models/define-value.ts";
 import { COMMAND_TRACES } from "../traces.ts";
 import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";

@@ -1,11 +1,11 @@
 /** The metrics of a node's keyspaces. */
 import type { Histogram } from "../../base/metrics/histogram.ts";
-import { fingerprintOf } from "../../config/options/fingerprint.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { FollowerReadCounts } from "../../shard/read-cache/local-reads.ts";
 import { NativeGroup } from "../consensus-groups/native-group.ts";
 import type { Core } from "../core/core.ts";
 import type { KeyspaceMetricsPort, QueryTotals } from "../core/ports.ts";
+import { fingerprintOf } from "../models/fingerprint.ts";
 import { heapOf } from "../wiring/shard-context.ts";
 import type { LocalKeyspace } from "./local-keyspace.ts";
 

@@ -2,12 +2,11 @@
 import { randomUUID } from "node:crypto";
 import { CutCoordinator } from "../../admin/backup/cut-coordinator.ts";
 import { PointScheduler } from "../../admin/backup/point-scheduler.ts";
-import type { SurveyedShard } from "../../admin/shard-survey.ts";
+import type { SurveyedShard } from "../../admin/reports/shard-survey.ts";
 import type { ShardInformation } from "../../admin/types.ts";
-import { checkElectionTimeout } from "../../admin/versions.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
-import { pickOverrides } from "../../base/group-overrides.ts";
+import { checkElectionTimeout, pickOverrides } from "../../base/group-overrides.ts";
 import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";

@@ -8,8 +8,6 @@ import { type KeyspaceReplica, Queries } from "../../calls/read/queries.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { isTransfer } from "../../cluster/directory/workflow.ts";
-import { callChecks } from "../../config/options/define-value.ts";
-import { fingerprintOf } from "../../config/options/fingerprint.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { DeferredCleanup } from "../../replica/host/cleanup.ts";
@@ -20,6 +18,8 @@ import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
 import { findEntry, type KeyIndex } from "../../shard/protocol/entry.ts";
 import { KeyspaceFollowers } from "../../shard/read-cache/local-reads.ts";
 import type { Core } from "../core/core.ts";
+import { callChecks } from "../models/define-value.ts";
+import { fingerprintOf } from "../models/fingerprint.ts";
 import { heapOf } from "../wiring/shard-context.ts";
 
 /** The code and options that an application binds to a keyspace. */

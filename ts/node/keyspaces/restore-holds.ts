@@ -1,6 +1,6 @@
 /** Warns about the holds of restores that last. */
 
-import { describeHolds } from "../../admin/diagnostics/restores.ts";
+import { describeHolds } from "../../admin/status/restores.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { shareable } from "../../base/redaction.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";

@@ -1,4 +1,5 @@
 /** Assembles the admin server's routes. */
+
 import type { AdminFunctions } from "../../admin/admin.ts";
 import { ClusterSource } from "../../admin/backup/source.ts";
 import { ClusterTarget } from "../../admin/backup/target.ts";
@@ -12,7 +13,7 @@ import { indexRoutes } from "../../admin/http/indexes.ts";
 import { operationRoutes } from "../../admin/http/operations.ts";
 import { queueRoutes } from "../../admin/http/queues.ts";
 import type { Route } from "../../admin/http/route.ts";
-import type { QueuePorts } from "../../admin/ports.ts";
+import type { QueuePorts } from "../../admin/queues/monitor.ts";
 import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
 import type { Readiness } from "../readiness.ts";

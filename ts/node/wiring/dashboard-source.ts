@@ -6,9 +6,13 @@ import { type KeyspaceSample, total } from "../../admin/dashboard/history.ts";
 import { fairQuota } from "../../admin/dashboard/quota.ts";
 import { type ClusterCounters, type Counters, JobRates } from "../../admin/dashboard/rates.ts";
 import type { KeyspaceSummary, NodeState, NodeSummary } from "../../admin/dashboard/types.ts";
-import { byName, type Overview, overviewPoller, storedBytesOf } from "../../admin/overview.ts";
-import type { QueuePorts } from "../../admin/ports.ts";
-import type { QueueMonitor, QueueReading } from "../../admin/queues/monitor.ts";
+import type { QueueMonitor, QueuePorts, QueueReading } from "../../admin/queues/monitor.ts";
+import {
+  byName,
+  type Overview,
+  overviewPoller,
+  storedBytesOf,
+} from "../../admin/status/overview.ts";
 import type { GroupView, IndexView, NodeView, StoredBytes } from "../../admin/types.ts";
 import { within } from "../../base/flow/deadline.ts";
 import { DASHBOARD_KEYSPACES_MAX } from "../../base/limits.ts";

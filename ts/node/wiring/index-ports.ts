@@ -1,5 +1,5 @@
 /** Connects the admin layer to a node's declared indexes. */
-import type { IndexPorts } from "../../admin/indexes/ports.ts";
+import type { IndexPorts } from "../../admin/ports.ts";
 import {
   checkCountOptions,
   checkListOptions,

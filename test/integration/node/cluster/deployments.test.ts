@@ -1,7 +1,7 @@
 /** Deployments that replace the seeds, change a keyspace's code, or restart nodes. */
 import { expect, it } from "vitest";
-import { fingerprintOf } from "../../../../ts/config/options/fingerprint.ts";
 import { defineValue, type RaftKVNode, type ValuePerKey } from "../../../../ts/index.ts";
+import { fingerprintOf } from "../../../../ts/node/models/fingerprint.ts";
 import { waitForView } from "../../dashboard/support/stream.ts";
 import { freeAddresses, QUICK_CLUSTER } from "../support/cluster.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";

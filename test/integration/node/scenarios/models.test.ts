@@ -1,8 +1,8 @@
 /** Modules built with `defineModel`, `at`, and the options object of `openKeyspace`. */
 import { join } from "node:path";
 import { expect, expectTypeOf, it, vi } from "vitest";
-import { fingerprintOf } from "../../../../ts/config/options/fingerprint.ts";
 import { defineModel, defineValue, type ValuePerKey } from "../../../../ts/index.ts";
+import { fingerprintOf } from "../../../../ts/node/models/fingerprint.ts";
 import { checkValuePerKey } from "../../../../ts/tools/testing/index.ts";
 import { expectCode, failure } from "../support/errors.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";

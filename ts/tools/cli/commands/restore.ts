@@ -10,8 +10,8 @@ import type {
   RestoredKeyspace,
   RestoreView,
 } from "../../../admin/backup-file/types.ts";
-import { parsePrefix } from "../../../admin/browse.ts";
 import { toJson } from "../../../admin/json.ts";
+import { parsePrefix } from "../../../admin/operations/browse.ts";
 import { messageOf, RaftKVError } from "../../../base/errors.ts";
 import { type CliCommand, EXIT, type Invocation, UsageError } from "../command.ts";
 import { CallFailed } from "../connection.ts";

@@ -8,7 +8,7 @@ import { withLegacyRules } from "../../../base/codec/legacy-rules.ts";
 import { RaftKVError } from "../../../base/errors.ts";
 import { checkArguments } from "../../../base/validation.ts";
 import { checkModule } from "../../../config/options/checks.ts";
-import { callChecks } from "../../../config/options/define-value.ts";
+import { callChecks } from "../../../node/models/define-value.ts";
 import { ReplicaContext } from "../../../replica/machine/context.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
 import { type Alarm, type Alarms, withoutAlarm } from "../../../shard/module/alarms.ts";

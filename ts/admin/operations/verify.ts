@@ -1,13 +1,13 @@
 /** On-demand replica comparison. */
-import { RaftKVError } from "../base/errors.ts";
-import { VERIFY_CONCURRENCY } from "../base/limits.ts";
-import type { FleetGroup } from "../cluster/placement/group.ts";
-import { isRemoved } from "../cluster/placement/state.ts";
-import { findGroup, findLatest } from "./lookup.ts";
-import { membershipsOf } from "./members.ts";
-import type { AdminPorts } from "./ports.ts";
-import { DAMAGED } from "./reports.ts";
-import type { GroupChecksums, ReplicaChecksum, VerifyView } from "./types.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { VERIFY_CONCURRENCY } from "../../base/limits.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { isRemoved } from "../../cluster/placement/state.ts";
+import { findGroup, findLatest } from "../lookup.ts";
+import type { AdminPorts } from "../ports.ts";
+import { membershipsOf } from "../reports/members.ts";
+import { DAMAGED } from "../reports/reports.ts";
+import type { GroupChecksums, ReplicaChecksum, VerifyView } from "../types.ts";
 
 /** Attempts per group, since a concurrent check can cancel this one. */
 const ATTEMPTS = 3;

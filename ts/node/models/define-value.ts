@@ -12,17 +12,17 @@ import {
   noSuchName,
   validateInput,
 } from "../../base/validation.ts";
+import type { CallOptions, CommandOptions } from "../../config/options/call-options.ts";
+import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
+import type { ListEntry, ListOptions, ListPage } from "../../config/options/list-options.ts";
+import type { WaitOptions } from "../../config/options/wait-options.ts";
 import type {
   CommandContext,
   CommandOutcome,
   QueryOutcome,
   ValuePerKey,
 } from "../../shard/module/module.ts";
-import type { CallOptions, CommandOptions } from "./call-options.ts";
-import type { AnyIndexTerms, FieldOf, IndexTerms } from "./index-types.ts";
-import type { ListEntry, ListOptions, ListPage } from "./list-options.ts";
 import { type ParameterUse, parameterUse } from "./parameter-use.ts";
-import type { WaitOptions } from "./wait-options.ts";
 
 /** A named command: `ValuePerKey.command` with its own argument type. */
 export type CommandFunction<Value, Key> = (

@@ -1,8 +1,8 @@
 /** Node maintenance: leadership transfer, drain and the safe-to-stop check. */
-import { RaftKVError } from "../base/errors.ts";
-import { ADMIN_DRAIN_MS } from "../base/limits.ts";
-import { describeModuleOwner, type FleetGroup } from "../cluster/placement/group.ts";
-import { eligibleVoters, lacksDiskFor, mustVacate } from "../cluster/placement/safety.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { ADMIN_DRAIN_MS } from "../../base/limits.ts";
+import { describeModuleOwner, type FleetGroup } from "../../cluster/placement/group.ts";
+import { eligibleVoters, lacksDiskFor, mustVacate } from "../../cluster/placement/safety.ts";
 import {
   canLead,
   type FleetNode,
@@ -10,14 +10,14 @@ import {
   hasModule,
   needsSuccessor,
   nodesBlockingDrain,
-} from "../cluster/placement/state.ts";
-import { majority } from "../cluster/placement/targets.ts";
-import { whyNeededForRepair } from "./diagnostics/damage.ts";
-import { findGroup, findLatest, findNode } from "./lookup.ts";
+  votersOf,
+} from "../../cluster/placement/state.ts";
+import { majority } from "../../cluster/placement/targets.ts";
+import { findGroup, findLatest, findNode } from "../lookup.ts";
+import type { AdminPorts } from "../ports.ts";
+import type { Quorum, ReportsByNode } from "../reports/reports.ts";
+import type { DrainView, SafetyView, TransferredLeader } from "../types.ts";
 import { pollUntil } from "./poll.ts";
-import type { AdminPorts } from "./ports.ts";
-import type { Quorum, ReportsByNode } from "./reports.ts";
-import type { DrainView, SafetyView, TransferredLeader } from "./types.ts";
 
 /** Makes a voter the group's preferred leader, and waits until it leads. */
 export async function transferLeader(
@@ -185,4 +185,17 @@ function whyUnsafe(
   if (ready >= needed) return isLastWithCode ? "no other reachable voter has its code" : null;
   const behind = reachable.length >= needed ? " and caught up" : "";
   return `only ${ready} of its ${voters.length} voters would be reachable${behind}, and ${needed} are needed`;
+}
+
+/** Explains why the node may be needed to repair another replica, or returns `null`. */
+function whyNeededForRepair(
+  ports: AdminPorts,
+  reports: ReportsByNode,
+  { id }: FleetGroup,
+  node: number,
+): string | null {
+  const voters = votersOf(ports.fleet(), id);
+  const other = voters.find((one) => one !== node && reports.get(one)?.damaged.has(id));
+  if (other === undefined || !voters.includes(node)) return null;
+  return `its replica on ${ports.nameOf(other)} is damaged and not yet repaired`;
 }

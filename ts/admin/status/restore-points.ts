@@ -4,8 +4,8 @@ import { type FleetState, heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import { ABANDON_ADVICE } from "../backup-file/common.ts";
 import { spanText } from "../format.ts";
+import type { BackupReport, DeploymentFindings } from "../reports/deployment.ts";
 import type { RestorePointsView } from "../types.ts";
-import type { BackupReport, DeploymentFindings } from "./deployment.ts";
 
 /** Allows for a slow point and a takeover. The recommended alert has the same threshold. */
 const OVERDUE_GRACE_MS = 300_000;

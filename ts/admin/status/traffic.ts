@@ -1,8 +1,8 @@
 /** Adds up the calls and the clients that the members report. */
-import type { NodeReport, ReportsByNode } from "../reports.ts";
+import type { NodeReport, ReportsByNode } from "../reports/reports.ts";
+import { addCounts, type CallCounts, callsView } from "../traffic/counts.ts";
+import { busiest } from "../traffic/registry.ts";
 import type { CallsView, ClientsView, ClientView } from "../types.ts";
-import { addCounts, type CallCounts, callsView } from "./counts.ts";
-import { busiest } from "./registry.ts";
 
 /**
  * The calls of the responding members and of their clients. A member's counts end with its process,

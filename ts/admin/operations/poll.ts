@@ -1,11 +1,11 @@
 /** Polls for the completion of an admin operation. */
 
-import { RaftKVError } from "../base/errors.ts";
-import { Deadline } from "../base/flow/deadline.ts";
-import { repeatUntil } from "../base/flow/retry.ts";
-import { ADMIN_POLL_MS, ADMIN_WAIT_MS } from "../base/limits.ts";
-import { afterEffect } from "../calls/call.ts";
-import type { AdminPorts } from "./ports.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { Deadline } from "../../base/flow/deadline.ts";
+import { repeatUntil } from "../../base/flow/retry.ts";
+import { ADMIN_POLL_MS, ADMIN_WAIT_MS } from "../../base/limits.ts";
+import { afterEffect } from "../../calls/call.ts";
+import type { AdminPorts } from "../ports.ts";
 
 /**
  * Resolves once `reached` returns true. The operation has already started, so any error has an

@@ -1,8 +1,8 @@
 /** The diagnostic dump. */
-import { toJson } from "./json.ts";
+import { toJson } from "../json.ts";
+import type { AdminPorts } from "../ports.ts";
+import type { Json } from "../types.ts";
 import { groups, keyspaceViews, nodes, status, transferViews } from "./overview.ts";
-import type { AdminPorts } from "./ports.ts";
-import type { Json } from "./types.ts";
 
 /**
  * Collects cluster diagnostics into one JSON document. It includes keyspace and node names, but no

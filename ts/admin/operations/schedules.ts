@@ -1,9 +1,9 @@
 /** Reads stored schedules directly, so the node does not need their code. */
-import { RaftKVError } from "../base/errors.ts";
-import type { Schedule } from "../calls/schedules/module.ts";
-import { readScheduleStatuses, type ScheduleStanding } from "../calls/schedules/status.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import type { Schedule } from "../../calls/schedules/module.ts";
+import { readScheduleStatuses, type ScheduleStanding } from "../../calls/schedules/status.ts";
+import type { AdminPorts } from "../ports.ts";
 import { get, keys } from "./data.ts";
-import type { AdminPorts } from "./ports.ts";
 
 /** The status of each schedule in a keyspace. */
 export async function schedules(ports: AdminPorts, keyspace: string): Promise<ScheduleStanding[]> {

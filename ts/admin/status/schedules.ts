@@ -1,10 +1,10 @@
 /** The schedule summary of `status` and the dashboard. */
-import { ENDED, within } from "../base/flow/deadline.ts";
-import { ADMIN_CALL_MS } from "../base/limits.ts";
-import { type EndedRun, isRemoved, type Schedule } from "../calls/schedules/module.ts";
-import type { ScheduleReads } from "./ports.ts";
-import { isSchedule } from "./schedules.ts";
-import type { SchedulesView, ScheduleView } from "./types.ts";
+import { ENDED, within } from "../../base/flow/deadline.ts";
+import { ADMIN_CALL_MS } from "../../base/limits.ts";
+import { type EndedRun, isRemoved, type Schedule } from "../../calls/schedules/module.ts";
+import { isSchedule } from "../operations/schedules.ts";
+import type { ScheduleReads } from "../ports.ts";
+import type { SchedulesView, ScheduleView } from "../types.ts";
 
 /** Schedules read for the overview. */
 export const SCHEDULES_READ_MAX = 500;

@@ -1,40 +1,32 @@
 /** Builds cluster views from the local fleet and directory state and from node reports. */
 
-import { TOP_SHARDS_MAX } from "../base/limits.ts";
-import { isAutomatic, loadRatio, withoutKind } from "../base/policy.ts";
-import { VERSION } from "../base/version.ts";
-import { indexesOf } from "../cluster/directory/indexes.ts";
+import { TOP_SHARDS_MAX } from "../../base/limits.ts";
+import { isAutomatic, loadRatio, withoutKind } from "../../base/policy.ts";
+import { VERSION } from "../../base/version.ts";
+import { indexesOf } from "../../cluster/directory/indexes.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
   HASH_SPACE,
   type KeyspaceEntry,
-} from "../cluster/directory/state.ts";
-import { isTransfer } from "../cluster/directory/workflow.ts";
-import type { FleetGroup } from "../cluster/placement/group.ts";
-import { isOnProbation } from "../cluster/placement/safety.ts";
-import { type FleetNode, groupById } from "../cluster/placement/state.ts";
-import { majority } from "../cluster/placement/targets.ts";
-import { shardBytesMax } from "../cluster/planner/split-thresholds.ts";
-import { damageProblems } from "./diagnostics/damage.ts";
+} from "../../cluster/directory/state.ts";
+import { isTransfer } from "../../cluster/directory/workflow.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { isOnProbation } from "../../cluster/placement/safety.ts";
+import { type FleetNode, groupById } from "../../cluster/placement/state.ts";
+import { majority } from "../../cluster/placement/targets.ts";
+import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
+import { dependentGroups } from "../operations/maintenance.ts";
+import { upgradeView } from "../operations/upgrade.ts";
+import type { AdminPorts } from "../ports.ts";
 import {
   type DeploymentFindings,
   type DeploymentReport,
   deploymentFindings,
-} from "./diagnostics/deployment.ts";
-import { disklessWarnings } from "./diagnostics/diskless.ts";
-import { missingCodeProblems } from "./diagnostics/missing-code.ts";
-import { rangeProblems } from "./diagnostics/range-mismatch.ts";
-import { restorePointFindings } from "./diagnostics/restore-points.ts";
-import { describeHolds, isRestoring } from "./diagnostics/restores.ts";
-import { sumTransactions } from "./diagnostics/transactions.ts";
-import { zoneWarnings } from "./diagnostics/zones.ts";
-import { dependentGroups } from "./maintenance.ts";
-import { type Memberships, membershipsOf } from "./members.ts";
-import type { AdminPorts } from "./ports.ts";
-import type { ReportsByNode } from "./reports.ts";
-import { schedulesView } from "./schedules-view.ts";
-import { mergeClients, sumCalls } from "./traffic/totals.ts";
+} from "../reports/deployment.ts";
+import { type Memberships, membershipsOf } from "../reports/members.ts";
+import type { ReportsByNode } from "../reports/reports.ts";
+import { sumTransactions } from "../reports/transactions.ts";
 import type {
   DecisionView,
   GroupView,
@@ -50,8 +42,16 @@ import type {
   StoredBytes,
   TopView,
   TransferView,
-} from "./types.ts";
-import { upgradeView } from "./upgrade.ts";
+} from "../types.ts";
+import { damageProblems } from "./damage.ts";
+import { disklessWarnings } from "./diskless.ts";
+import { missingCodeProblems } from "./missing-code.ts";
+import { rangeProblems } from "./range-mismatch.ts";
+import { restorePointFindings } from "./restore-points.ts";
+import { describeHolds, isRestoring } from "./restores.ts";
+import { schedulesView } from "./schedules.ts";
+import { mergeClients, sumCalls } from "./traffic.ts";
+import { zoneWarnings } from "./zones.ts";
 
 /** The data collected from all nodes for one view. */
 interface Survey {

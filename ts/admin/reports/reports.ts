@@ -1,21 +1,21 @@
 /** Admin RPCs between nodes. The field names of their messages are wire format. */
 
 import { hostname } from "node:os";
-import { Deadline, pause } from "../base/flow/deadline.ts";
-import { ADMIN_CALL_MS, ADMIN_POLL_MS } from "../base/limits.ts";
-import { residentBytes } from "../base/metrics/process-memory.ts";
-import { VERSION } from "../base/version.ts";
-import { isEstablished } from "../calls/read/reads.ts";
-import type { NodeRpc } from "../calls/rpc/node-rpc.ts";
-import type { NativeEngine } from "../replica/addon/engine.ts";
-import { isUnreadable } from "../replica/addon/errors.ts";
-import type { Host } from "../replica/host/host.ts";
-import type { DeploymentReport } from "./diagnostics/deployment.ts";
-import { catchUpProblems, lagProblems } from "./diagnostics/lag.ts";
-import { lockProblems } from "./diagnostics/transactions.ts";
-import { addCounts, type CallCounts, totalOf } from "./traffic/counts.ts";
-import type { ClientRegistry, ClientsReport } from "./traffic/registry.ts";
-import type { BusyShardView, TransactionsView } from "./types.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { ADMIN_CALL_MS, ADMIN_POLL_MS } from "../../base/limits.ts";
+import { residentBytes } from "../../base/metrics/process-memory.ts";
+import { VERSION } from "../../base/version.ts";
+import { isEstablished } from "../../calls/read/reads.ts";
+import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
+import type { NativeEngine } from "../../replica/addon/engine.ts";
+import { isUnreadable } from "../../replica/addon/errors.ts";
+import type { Host } from "../../replica/host/host.ts";
+import { addCounts, type CallCounts, totalOf } from "../traffic/counts.ts";
+import type { ClientRegistry, ClientsReport } from "../traffic/registry.ts";
+import type { BusyShardView, TransactionsView } from "../types.ts";
+import type { DeploymentReport } from "./deployment.ts";
+import { catchUpProblems, lagProblems } from "./lag.ts";
+import { lockProblems } from "./transactions.ts";
 
 /** Timeout for computing a replica's checksum on request. */
 const VERIFY_CALL_MS = 20_000;

@@ -7,6 +7,7 @@ import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import { checkArguments, validateInput } from "../../base/validation.ts";
+import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
 import { CONTEXT_MEMBERS } from "../../shard/module/command.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
 import type { CommandContext, ValuePerKey } from "../../shard/module/module.ts";
@@ -21,7 +22,6 @@ import {
   type RetOf,
   readDefinition,
 } from "./define-value.ts";
-import type { AnyIndexTerms, FieldOf, IndexTerms } from "./index-types.ts";
 
 /** The last argument of a model's query. It is valid only during the call. */
 export interface ModelQueryContext<K = Key>

@@ -1,10 +1,10 @@
 /** Data access with JSON keys, arguments and results. */
-import type { Key } from "../base/codec/key.ts";
-import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
-import { fromJson, toJson } from "./json.ts";
-import { withKeyspace } from "./lookup.ts";
-import type { AdminPorts } from "./ports.ts";
-import type { Json, KeysView, StoredValue } from "./types.ts";
+import type { Key } from "../../base/codec/key.ts";
+import { HASH_END, KEYS_PAGE } from "../../base/limits.ts";
+import { fromJson, toJson } from "../json.ts";
+import { withKeyspace } from "../lookup.ts";
+import type { AdminPorts } from "../ports.ts";
+import type { Json, KeysView, StoredValue } from "../types.ts";
 
 /** Reads a stored value without calling the module. */
 export async function get(ports: AdminPorts, keyspace: string, key: Json): Promise<StoredValue> {

@@ -1,14 +1,14 @@
 /** Manual splits and merges: starts the workflow, waits for it and checks its outcome. */
 
-import { RaftKVError } from "../base/errors.ts";
-import { keyspaceOfShardName } from "../cluster/directory/state.ts";
-import type { TransferWorkflow, Workflow } from "../cluster/directory/workflow.ts";
-import { newShardShortage } from "../cluster/placement/voter-needs.ts";
-import { shardRead } from "../shard/protocol/requests.ts";
-import { findLatest, findRegistered, findShard } from "./lookup.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { keyspaceOfShardName } from "../../cluster/directory/state.ts";
+import type { TransferWorkflow, Workflow } from "../../cluster/directory/workflow.ts";
+import { newShardShortage } from "../../cluster/placement/voter-needs.ts";
+import { shardRead } from "../../shard/protocol/requests.ts";
+import { findLatest, findSameKeyspace, findShard } from "../lookup.ts";
+import type { AdminPorts } from "../ports.ts";
+import type { MovedShard } from "../types.ts";
 import { pollUntil } from "./poll.ts";
-import type { AdminPorts } from "./ports.ts";
-import type { MovedShard } from "./types.ts";
 
 /** Splits a shard in the middle of its hash range. */
 export async function splitShard(ports: AdminPorts, name: string): Promise<MovedShard> {
@@ -46,7 +46,7 @@ async function runTransfer(
     // The reply may arrive before the local directory replica has applied the command.
     return nextWorkflow > id && !workflows.has(id);
   });
-  const { settings } = findRegistered(ports, { name: keyspace, number: before }, type);
+  const { settings } = findSameKeyspace(ports, { name: keyspace, number: before }, type);
   if (!isDone(ports, workflow as TransferWorkflow)) {
     // An abort with nothing to undo may finish between two polls.
     const shortage = type === "split" ? newShardShortage(ports.fleet(), settings) : undefined;

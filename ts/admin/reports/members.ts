@@ -2,7 +2,7 @@
  * Determines each group's actual membership. The fleet state holds only the target. Until the
  * leader confirms that target, the replicas' logs show the progress, even without a leader.
  */
-import type { FleetGroup } from "../cluster/placement/group.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
 import type { MembersInLog, NodeReports } from "./reports.ts";
 
 /** Node ids; the preferred leader is the first voter if it is one. */

@@ -6,10 +6,10 @@ import {
   outdatedMembers,
   PREVIOUS_RELEASE,
   ROLLBACK_PERIOD_MS,
-} from "../cluster/placement/feature-level.ts";
-import type { FleetState } from "../cluster/placement/state.ts";
-import type { AdminPorts } from "./ports.ts";
-import type { UpgradeView } from "./types.ts";
+} from "../../cluster/placement/feature-level.ts";
+import type { FleetState } from "../../cluster/placement/state.ts";
+import type { AdminPorts } from "../ports.ts";
+import type { UpgradeView } from "../types.ts";
 
 /** `featureLevel` may be newer than the local fleet state. */
 export function upgradeView(

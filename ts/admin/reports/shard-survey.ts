@@ -1,8 +1,8 @@
 /** Collects the voters, key count, size and state of shards. */
 
-import { SURVEY_CALL_MS } from "../base/limits.ts";
-import type { NodeContext } from "../cluster/node-context.ts";
-import { NativeShard } from "../shard/leader/native-shard.ts";
+import { SURVEY_CALL_MS } from "../../base/limits.ts";
+import type { NodeContext } from "../../cluster/node-context.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { inOrderOf } from "./members.ts";
 
 /** Shards per status RPC. */

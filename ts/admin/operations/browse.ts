@@ -1,18 +1,18 @@
 /** Pages of keys with previews of their values, for the dashboard's key browser. */
-import { type Key, writeKey } from "../base/codec/key.ts";
-import { hasPrefix, type KeyPrefix } from "../base/codec/key-prefix.ts";
-import type { PreviewOptions } from "../base/codec/preview.ts";
-import { Writer } from "../base/codec/writer.ts";
-import { RaftKVError } from "../base/errors.ts";
-import { HASH_END, KEYS_PAGE } from "../base/limits.ts";
-import type { KeyspaceEntry } from "../cluster/directory/state.ts";
-import type { BrowsedKey, BrowsedPage } from "./browse-types.ts";
-import { describeProgress } from "./indexes/types.ts";
-import { invalidInput, parseJson } from "./input.ts";
-import { fromJson, toJson } from "./json.ts";
-import { withKeyspace } from "./lookup.ts";
-import type { AdminPorts } from "./ports.ts";
-import type { Json } from "./types.ts";
+import { type Key, writeKey } from "../../base/codec/key.ts";
+import { hasPrefix, type KeyPrefix } from "../../base/codec/key-prefix.ts";
+import type { PreviewOptions } from "../../base/codec/preview.ts";
+import { Writer } from "../../base/codec/writer.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { HASH_END, KEYS_PAGE } from "../../base/limits.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import type { BrowsedKey, BrowsedPage } from "../browse-types.ts";
+import { describeProgress } from "../indexes/types.ts";
+import { invalidInput, parseJson } from "../input.ts";
+import { fromJson, toJson } from "../json.ts";
+import { withKeyspace } from "../lookup.ts";
+import type { AdminPorts } from "../ports.ts";
+import type { Json } from "../types.ts";
 
 /** Keys on a page. Keys with the same hash stay together, so a page can have a few more. */
 export const BROWSE_PAGE_KEYS = 50;

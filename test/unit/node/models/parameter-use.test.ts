@@ -1,7 +1,7 @@
 /** What a function's source says about its second parameter. */
 import { runInThisContext } from "node:vm";
 import { expect, test } from "vitest";
-import { parameterUse } from "../../../ts/config/options/parameter-use.ts";
+import { parameterUse } from "../../../../ts/node/models/parameter-use.ts";
 
 test.each([
   ["() => 1", "missing"],

@@ -1,11 +1,11 @@
 /** Finds groups without a leader. */
 
-import { SURVEY_CALL_MS, SURVEY_CONFIRM_MS_MIN } from "../base/limits.ts";
-import { confirmTime, isEstablished } from "../calls/read/reads.ts";
-import type { LocalGroups } from "../cluster/groups/local-groups.ts";
-import type { NodeContext } from "../cluster/node-context.ts";
-import type { FleetGroup } from "../cluster/placement/group.ts";
-import { FLEET_GROUP } from "../cluster/placement/state.ts";
+import { SURVEY_CALL_MS, SURVEY_CONFIRM_MS_MIN } from "../../base/limits.ts";
+import { confirmTime, isEstablished } from "../../calls/read/reads.ts";
+import type { LocalGroups } from "../../cluster/groups/local-groups.ts";
+import type { NodeContext } from "../../cluster/node-context.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { FLEET_GROUP } from "../../cluster/placement/state.ts";
 import { membershipsOf } from "./members.ts";
 import type { NodeReports } from "./reports.ts";
 

@@ -1,9 +1,8 @@
 /** Status problems of lost or damaged replicas. */
-import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { isLost, SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import { votersOf } from "../../cluster/placement/state.ts";
 import type { AdminPorts } from "../ports.ts";
-import type { ReportsByNode } from "../reports.ts";
+import type { ReportsByNode } from "../reports/reports.ts";
 
 /** Returns one message per affected group. */
 export function damageProblems(ports: AdminPorts, reports: ReportsByNode): string[] {
@@ -19,17 +18,4 @@ export function damageProblems(ports: AdminPorts, reports: ReportsByNode): strin
     const where = nodes.map((node) => ports.nameOf(node)).join(", ");
     return [`group ${name} is damaged on ${where}: ${advice}`];
   });
-}
-
-/** Explains why the node may be needed to repair another replica, or returns `null`. */
-export function whyNeededForRepair(
-  ports: AdminPorts,
-  reports: ReportsByNode,
-  { id }: FleetGroup,
-  node: number,
-): string | null {
-  const voters = votersOf(ports.fleet(), id);
-  const other = voters.find((one) => one !== node && reports.get(one)?.damaged.has(id));
-  if (other === undefined || !voters.includes(node)) return null;
-  return `its replica on ${ports.nameOf(other)} is damaged and not yet repaired`;
 }
