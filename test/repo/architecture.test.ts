@@ -2,11 +2,13 @@
  * Static checks of the rules in ARCHITECTURE.md: import layering, source conventions and
  * documentation links.
  */
+
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join, relative, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { staleBinding } from "../../scripts/sources.mjs";
+import { ID_RETENTION_MS } from "../../ts/base/limits.ts";
 import { VERSION } from "../../ts/base/version.ts";
 import { findCycles } from "./architecture/cycles.ts";
 import { COMPONENTS, LAYERS, SIBLINGS } from "./architecture/layers.ts";
@@ -336,6 +338,12 @@ test("TypeScript has no `any` and no suppressed type errors", () => {
       }),
   );
   expect(found).toEqual([]);
+});
+
+test("the state crate keeps idempotency keys for ID_RETENTION_MS and a margin", () => {
+  const declared = /const ID_RETENTION_MS: u64 = (\d+) \* 60_000 \+/;
+  const minutes = declared.exec(read("crates/state/src/ids/mod.rs"))?.[1];
+  expect(Number(minutes) * 60_000).toBe(ID_RETENTION_MS);
 });
 
 test("VERSION matches package.json", () => {

@@ -78,8 +78,13 @@ export const ZONE_NAME_LENGTH_MAX = 128;
 export const ADDRESS_LENGTH_MAX = 300;
 /** Longest duration accepted in an option: the limit of Node.js timers. */
 export const OPTION_TIME_MAX_MS = 2 ** 31 - 1;
+
+// Idempotency keys
+
 /** Characters of a command's idempotency key. */
 export const COMMAND_ID_LENGTH_MAX = 255;
+/** How long a shard keeps it. The state crate's constant of this name enforces that. */
+export const ID_RETENTION_MS: number = 10 * 60_000;
 
 // Data modules and the fleet
 
@@ -93,12 +98,6 @@ export const FAULT_TOLERANT_VOTERS = 3;
 export const ARRIVAL_MS_MAX = 5_000;
 /** Time that a node must be unreachable before it is reported to the fleet. */
 export const UNREACHABLE_AFTER_MS = 3_000;
-
-// Log rate limits
-
-// Cluster secrets
-
-// Orphaned replicas
 
 // Joining a cluster
 

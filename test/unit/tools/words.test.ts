@@ -1,9 +1,10 @@
 /** Whatever is printed as a key reads back as that key, and ambiguous words are refused. */
+
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { fromJson, toJson } from "../../../ts/admin/json.ts";
 import { copyKey } from "../../../ts/base/codec/key.ts";
-import { describeKey } from "../../../ts/shard/module/describe.ts";
+import { describeKey } from "../../../ts/shard/module/describe-key.ts";
 import { readArguments } from "../../../ts/tools/cli/arguments.ts";
 import { get, set } from "../../../ts/tools/cli/commands/data.ts";
 import { keyAsWord, readCount, readKey, readValue } from "../../../ts/tools/cli/words.ts";

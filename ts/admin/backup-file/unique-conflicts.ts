@@ -1,8 +1,9 @@
 /** Compares a backup with a keyspace's unique indexes (docs/internals/unique-indexes.md). */
+
 import type { KeyIdentity } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { hasNullTerm, TermReader } from "../../base/indexes/terms.ts";
-import { describeKey } from "../../shard/module/describe.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
 import { DIGESTS_MAX, type Digest, DigestSet, digestOf, partsFor } from "./digest-set.ts";
 import { digestOfKey, type KeyspaceSides, type OnRead } from "./keyspace-sides.ts";

@@ -17,7 +17,7 @@ import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
-import { describeKey } from "../../shard/module/describe.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import {
   type ConflictRule,

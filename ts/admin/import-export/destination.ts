@@ -2,6 +2,7 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { AUTOMATIC_POLICY, withoutKind } from "../../base/policy.ts";
+import { REPLICAS_DEFAULT } from "../../config/options/raft-options.ts";
 import { hintFor } from "../backup-file/common.ts";
 import {
   type ClusterDescription,
@@ -15,7 +16,7 @@ export const STORE_NAME = "store";
 /** The settings that `openStore()` gives a new store. */
 const NEW_STORE = {
   policy: { ...withoutKind(AUTOMATIC_POLICY) } as Record<string, number>,
-  replicas: 3,
+  replicas: REPLICAS_DEFAULT,
   builtIn: { kind: "store", version: 1 },
   isHosted: true,
 } as const;

@@ -1,6 +1,7 @@
 /** Reads a keyspace through the backup interface, and formats it as JSON Lines. */
+
 import { RaftKVError } from "../../base/errors.ts";
-import { describeKey } from "../../shard/module/describe.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
 import type { BackupSource, Registration } from "../backup-file/ports.ts";
 import { scanEntries } from "../backup-file/scan.ts";

@@ -1,7 +1,8 @@
 /** Reads the keys of a Redis database as records for the store. */
+
 import { isUtf8 } from "node:buffer";
 import { RaftKVError } from "../../base/errors.ts";
-import { describeKey } from "../../shard/module/describe.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
 import type { ImportSource, RecordSink } from "./import.ts";
 import { SIZE_DEFAULT } from "./record.ts";
 import type { RedisCommand, RedisConnection } from "./redis-connection.ts";

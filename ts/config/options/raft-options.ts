@@ -27,6 +27,9 @@ import type { DataHook, DataModule } from "../../replica/machine/data-module.ts"
 import type { Expiry } from "../../shard/module/expiry.ts";
 import { checkReplicas } from "./checks.ts";
 
+/** The replicas of a shard, unless its keyspace sets `replicas`, and of the directory. */
+export const REPLICAS_DEFAULT = 3;
+
 /** Replication, TTL and read options of a keyspace. */
 export interface RaftOptions extends GroupOverrides {
   /** Replicas per shard, capped by the number of nodes. Default 3. */

@@ -1,5 +1,6 @@
 /** A node's memory budget for idempotency keys. */
 
+import { ID_RETENTION_MS } from "../../base/limits.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { NativeShardInfo } from "../../replica/addon/engine-types.ts";
@@ -25,8 +26,7 @@ const EVICTED_ID_BYTES = 16;
 
 /** A shard keeps this much of its latest ids at any age (`RECENT_BYTES` in the state crate). */
 const RETAINED_BYTES: number = 4 * 2 ** 20;
-/** The age from which those no longer count, and the precision with which it is known. */
-const OLD_AFTER_MS = 10 * 60_000;
+/** Those no longer count after `ID_RETENTION_MS`. Their age is known with this precision. */
 const AGE_PRECISION_MS = 30_000;
 
 /** Stands for a keyspace's name in consensus groups, which share one part of the reserve. */
@@ -206,9 +206,9 @@ class OldIds {
       pending.shift();
     }
     const last = pending.at(-1);
-    if (last !== undefined && last.oldAt > now + OLD_AFTER_MS) last.bytes = retained;
+    if (last !== undefined && last.oldAt > now + ID_RETENTION_MS) last.bytes = retained;
     else if (retained !== (last?.bytes ?? this.bytes))
-      pending.push({ oldAt: now + OLD_AFTER_MS + AGE_PRECISION_MS, bytes: retained });
+      pending.push({ oldAt: now + ID_RETENTION_MS + AGE_PRECISION_MS, bytes: retained });
     return this.bytes;
   }
 }

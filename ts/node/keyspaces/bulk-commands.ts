@@ -7,7 +7,7 @@ import { BULK_FAILURES_MAX } from "../../base/limits.ts";
 import { asError, type CallSettings, callError, withOutcome } from "../../calls/call.ts";
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
-import { describeKey } from "../../shard/module/describe.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
 import {
   type BulkCounts,
   type ClearCommand,

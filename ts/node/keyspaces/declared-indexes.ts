@@ -1,4 +1,5 @@
 /** Adds declared indexes to keyspaces, finds them by name, and reports on them. */
+
 import type { Key } from "../../base/codec/key.ts";
 import { decodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -14,7 +15,7 @@ import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
 import { changeIndexes, describeConflict, indexesOf } from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
-import { describeKey } from "../../shard/module/describe.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
 import type { IndexedReply } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Core } from "../core/core.ts";

@@ -38,7 +38,11 @@ import { TransferPauses } from "../../cluster/resharding/pauses.ts";
 import type { TransferEvent, WorkflowEvent } from "../../cluster/resharding/ports.ts";
 import { StatisticsReporter } from "../../cluster/resharding/reporter.ts";
 import { schedule } from "../../cluster/timer.ts";
-import type { GroupOptions, RaftOptions } from "../../config/options/raft-options.ts";
+import {
+  type GroupOptions,
+  type RaftOptions,
+  REPLICAS_DEFAULT,
+} from "../../config/options/raft-options.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Core } from "../core/core.ts";
 import { NodeAdminPorts } from "../wiring/admin-ports.ts";
@@ -59,8 +63,6 @@ import { waitForMinShards, waitUntilOnDisk, waitUntilServing } from "./shard-wai
 import { SnapshotCuts } from "./snapshot-cuts.ts";
 import { ThresholdChecks } from "./threshold-checks.ts";
 
-/** Default replicas per shard. */
-const REPLICAS_DEFAULT = 3;
 /** Poll interval until a keyspace appears in the local directory. */
 const DIRECTORY_POLL_MS = 20;
 

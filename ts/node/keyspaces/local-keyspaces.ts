@@ -10,6 +10,7 @@ import {
   type KeyspaceEntry,
 } from "../../cluster/directory/state.ts";
 import { isBoundAnywhere } from "../../cluster/placement/state.ts";
+import { REPLICAS_DEFAULT } from "../../config/options/raft-options.ts";
 import { KnownState, type StateVersion } from "../../replica/host/known-state.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 import { DataMachine, type StateImage } from "../../replica/machine/data-machine.ts";
@@ -112,7 +113,7 @@ export class LocalKeyspaces implements KeyspacesPort {
       await core.fleetCommand({
         type: "addGroup",
         name: DIRECTORY_NAME,
-        replicas: 3,
+        replicas: REPLICAS_DEFAULT,
         system: true,
         module: DIRECTORY_NAME,
         settings: {},

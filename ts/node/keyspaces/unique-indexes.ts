@@ -1,4 +1,5 @@
 /** Takes a new unique index through its stages (docs/internals/unique-indexes.md). */
+
 import { decodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
@@ -17,7 +18,7 @@ import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { INVALID_ENTRIES } from "../../config/options/index-options.ts";
 import { orderedKey } from "../../replica/addon/ordered-key.ts";
-import { describeKey } from "../../shard/module/describe.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
 import type { IndexedReply, KeyBounds } from "../../shard/protocol/requests.ts";
 import { INDEX_POLL_MS, type Listing, rangesOf, stillBuilding } from "./listing.ts";
 

@@ -1,4 +1,5 @@
 /** A job's options, their validation, and the form in which a new job is sent. */
+
 import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
 import {
   checkDelay,
@@ -7,15 +8,8 @@ import {
   checkString,
   invalidOption,
 } from "../../base/validation.ts";
-import { isUnrecoverable } from "./errors.ts";
-import {
-  type Backoff,
-  bytesOf,
-  type JobRecord,
-  NO_SETTINGS,
-  type Settings,
-  toRecord,
-} from "./record.ts";
+import { checkAttempts, checkBackoff } from "./backoff.ts";
+import { type Backoff, bytesOf, type JobRecord, NO_SETTINGS, toRecord } from "./record.ts";
 
 /** Options of a job. Durations are in milliseconds. */
 export interface JobOptions {
@@ -50,10 +44,6 @@ export type DefaultJobOptions = Omit<JobOptions, "id">;
 export type NewJob =
   JobRecord | readonly [record: JobRecord, id: string | null, delay: number, priority: number];
 
-const ATTEMPTS_DEFAULT = 3;
-const ATTEMPTS_MAX = 1_000;
-const BACKOFF_DEFAULT: Backoff = { type: "exponential", delay: 1_000 };
-const BACKOFF_MS_MAX = 1e13;
 const ID_LENGTH_MAX = 200;
 /** The highest priority. The lowest is its negation. */
 export const PRIORITY_MAX: number = 2 ** 31 - 1;
@@ -126,15 +116,6 @@ export function bytesOfAll(jobs: readonly NewJob[]): number {
   return jobs.reduce((sum: number, job) => sum + bytesOf(unpackJob(job)[0]), 0);
 }
 
-/** Returns the milliseconds until a failed job's next attempt, or `null` if there is none. */
-export function retryDelay(thrown: unknown, failures: number, settings: Settings): number | null {
-  if (isUnrecoverable(thrown)) return null;
-  const { attempts = ATTEMPTS_DEFAULT, backoff = BACKOFF_DEFAULT } = settings;
-  if (failures >= attempts) return null;
-  const growth = backoff.type === "fixed" ? 1 : 2 ** (failures - 1);
-  return Math.min(backoff.delay * growth, BACKOFF_MS_MAX);
-}
-
 /** Numeric ids are reserved for the jobs that the queue numbers itself. */
 export function isNumericId(id: string): boolean {
   return /^\d+$/.test(id);
@@ -147,30 +128,9 @@ function checkId(id: unknown): string {
   throw invalidOption("The id of a job", text, allowed);
 }
 
-function checkAttempts(attempts: unknown): number {
-  const isNumber = typeof attempts === "number" && Number.isInteger(attempts);
-  if (isNumber && attempts >= 1 && attempts <= ATTEMPTS_MAX) return attempts;
-  throw invalidOption(
-    "The number of attempts",
-    attempts,
-    `a whole number from 1 to ${ATTEMPTS_MAX}`,
-  );
-}
-
 function checkTimeout(timeout: unknown): number {
   const isNumber = typeof timeout === "number";
   if (isNumber && timeout >= 1 && timeout <= OPTION_TIME_MAX_MS) return Math.ceil(timeout);
   const allowed = `a number of milliseconds from 1 to ${OPTION_TIME_MAX_MS}`;
   throw invalidOption("The timeout", timeout, allowed);
-}
-
-function checkBackoff(backoff: unknown): Backoff {
-  if (typeof backoff === "number")
-    return { type: "fixed", delay: checkDuration("backoff", backoff, 0) };
-  checkOptions(backoff, ["type", "delay"], "option of the backoff");
-  const { type, delay } = backoff as Backoff;
-  if (type === "fixed" || type === "exponential") {
-    return { type, delay: checkDuration("delay of the backoff", delay, 0) };
-  }
-  throw invalidOption("The type of the backoff", type, '"fixed" or "exponential"');
 }

@@ -5,6 +5,7 @@ import { randomUUID } from "node:crypto";
 import { EventEmitter } from "node:events";
 import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
+import { retryDelay } from "./backoff.ts";
 import type { Cancellations } from "./cancellations.ts";
 import { TERMINAL_CODES } from "./connection.ts";
 import type { Delivery } from "./ended-jobs.ts";
@@ -15,7 +16,6 @@ import {
   JobTimeoutError,
   UnrecoverableError,
 } from "./errors.ts";
-import { retryDelay } from "./job.ts";
 import type { QueueCommand, WorkResult } from "./module.ts";
 import { PREFETCH_TIMEOUT_MS, RECALL_TIMEOUT_MS } from "./recaller.ts";
 import { bytesOf, toRecord } from "./record.ts";

@@ -1,4 +1,5 @@
 /** Calls a module's `command` callback and validates its return value. */
+
 import { isPromise } from "node:util/types";
 import {
   checkStorable,
@@ -12,7 +13,8 @@ import { MalformedOutcome } from "../../replica/machine/data-machine.ts";
 import type { EntryContext, Result } from "../../replica/machine/machine.ts";
 import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
 import { type Alarms, type AlarmTimes, alarmTimes, parseAlarms } from "./alarms.ts";
-import { describeOwner, describeThrown, describeValue, ignoreRejection } from "./describe.ts";
+import { describeThrown, describeValue, ignoreRejection } from "./describe.ts";
+import { describeOwner } from "./describe-key.ts";
 import { ALARM, validateExpiryTime } from "./expiry.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import type { TermChecks } from "./term-checks.ts";

@@ -1,24 +1,9 @@
 /** Describes application values in error messages. These functions never throw. */
-import { isPromise, isUint8Array } from "node:util/types";
+import { isPromise } from "node:util/types";
 import { copyString } from "../../replica/machine/thrown.ts";
 
 /** Longer keys and error messages are truncated. */
-const SHOWN_CHARACTERS_MAX = 200;
-
-/** Formats a key for a message, as the tagged JSON that the CLI and the HTTP API read. */
-export function describeKey(key: unknown): string {
-  try {
-    return shorten(keyText(key));
-  } catch {
-    return "(a key that cannot be shown)";
-  }
-}
-
-/** Names the keyspace and key of a callback, or its consensus group if there is no key. */
-export function describeOwner(name: string, key: unknown): string {
-  const owner = JSON.stringify(name);
-  return key === undefined ? `group ${owner}` : `keyspace ${owner} on key ${describeKey(key)}`;
-}
+export const SHOWN_CHARACTERS_MAX = 200;
 
 /** Also recognizes errors from another realm, such as Node.js's own errors under Jest. */
 export function isError(thrown: unknown): thrown is Error {
@@ -55,24 +40,8 @@ export function ignoreRejection(value: unknown): void {
   if (isPromise(value)) Promise.prototype.then.call(value, undefined, () => undefined);
 }
 
-function keyText(key: unknown): string {
-  if (typeof key === "string") return JSON.stringify(key);
-  if (typeof key === "bigint") return `{"$bigint":"${key}"}`;
-  if (typeof key === "number" && !Number.isFinite(key)) return `{"$number":"${key}"}`;
-  if (isUint8Array(key)) {
-    return `{"$bytes":"${Buffer.from(key.subarray(0, SHOWN_CHARACTERS_MAX)).toString("base64")}"}`;
-  }
-  if (!Array.isArray(key)) return String(key);
-  // Whatever is left out here would be cut off anyway, with a mark.
-  let text = "";
-  for (const part of key) {
-    if (text.length > SHOWN_CHARACTERS_MAX) break;
-    text += `${text === "" ? "" : ", "}${keyText(part)}`;
-  }
-  return `[${text}]`;
-}
-
-function shorten(text: string): string {
+/** Truncates text for a message. */
+export function shorten(text: string): string {
   if (text.length <= SHOWN_CHARACTERS_MAX) return text;
   return copyString(`${text.slice(0, SHOWN_CHARACTERS_MAX)}...`);
 }

@@ -1,10 +1,12 @@
 /** Calls a module's `query` callback and validates its return value. */
+
 import { copyValue, isPrimitive } from "../../base/codec/index.ts";
 import { copyLent, isObject, Loan } from "../../base/codec/loan.ts";
 import { refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeInvalidAmount, isAmount } from "./command.ts";
-import { describeOwner, describeThrown, describeValue, ignoreRejection } from "./describe.ts";
+import { describeThrown, describeValue, ignoreRejection } from "./describe.ts";
+import { describeOwner } from "./describe-key.ts";
 import { isIsolated } from "./isolation.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import type { ShardObserver } from "./observer.ts";

@@ -1,8 +1,9 @@
 /** Rejects values that a declared index cannot hold. */
+
 import type { IndexSet } from "../../base/indexes/definition.ts";
 import { type InvalidTerm, TermReader } from "../../base/indexes/terms.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import { describeOwner } from "./describe.ts";
+import { describeOwner } from "./describe-key.ts";
 
 /** Callers recognize the refusal by this text, so it is permanent. */
 const REFUSAL = /^the index ([\w-]+) cannot hold /;

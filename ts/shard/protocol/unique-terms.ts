@@ -2,9 +2,10 @@
  * The messages and refusals that keep indexes unique (docs/internals/unique-indexes.md). Field names
  * are wire format, and the refusals are recognized by their texts.
  */
+
 import type { Key } from "../../base/codec/key.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import { describeOwner } from "../module/describe.ts";
+import { describeOwner } from "../module/describe-key.ts";
 
 /** An index's number and a value's encoded terms in it, as one string that can be a `Map` key. */
 export type UniqueTerm = string;

@@ -1,5 +1,7 @@
 /** Decides which layers of the previous point a new one builds on. */
+
 import { messageOf } from "../../../base/errors.ts";
+import { ID_RETENTION_MS } from "../../../base/limits.ts";
 import { readChunks, type StoredFile } from "../reader.ts";
 import type { Catalog } from "./catalog.ts";
 import { filesOf, type Layer, type PointKeyspace, type PointManifest } from "./manifest.ts";
@@ -15,8 +17,7 @@ const SCRUB_BYTES = 256 * 1024;
 const SCRUB_FILES = 8;
 /** Files of a keyspace's idempotency keys. */
 const IDS_FILES_MAX = 32;
-/** A shard keeps idempotency keys for this long, and a few MiB of the latest for any time. */
-const IDS_RETENTION_MS = 600_000;
+/** A shard keeps a few MiB of its latest idempotency keys at any age. */
 const IDS_RETAINED_BYTES = 1024 * 1024;
 
 /**
@@ -45,7 +46,7 @@ export function areIdsOutdated(
   time: number,
 ): boolean {
   const isLarge = ids.reduce((sum, { bytes }) => sum + bytes, 0) > IDS_RETAINED_BYTES;
-  return ids.length >= IDS_FILES_MAX || (isLarge && Math.abs(time - idsTime) > IDS_RETENTION_MS);
+  return ids.length >= IDS_FILES_MAX || (isLarge && Math.abs(time - idsTime) > ID_RETENTION_MS);
 }
 
 /**
