@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-transactions.ts";
 import { CheckedBatches } from "../../ts/shard/leader/unique/checked-batches.ts";
-import { TermMarks } from "../../ts/shard/leader/unique/term-marks.ts";
+import { TermReservations } from "../../ts/shard/leader/unique/term-reservations.ts";
 import { UniqueTerms } from "../../ts/shard/leader/unique/unique-terms.ts";
 import { FINDING } from "../../ts/shard/protocol/unique-terms.ts";
 import type { KnownBug } from "./known-bugs.ts";
@@ -14,8 +14,8 @@ const DUPLICATE = /both have the term/;
 
 const BUGS: readonly KnownBug[] = [
   {
-    name: "a probe ignores the marks of its rivals",
-    inject: () => patch(UniqueTerms.prototype, "findMark", () => async () => FINDING.free),
+    name: "a probe ignores the reservations of competing writes",
+    inject: () => patch(UniqueTerms.prototype, "findReservation", () => async () => FINDING.free),
     violation: DUPLICATE,
     seed: 1,
   },
@@ -27,13 +27,13 @@ const BUGS: readonly KnownBug[] = [
   },
   {
     name: "a bulk step is not checked",
-    inject: () => patch(CheckedBatches.prototype, "checkBulk", () => forgetGains),
+    inject: () => patch(CheckedBatches.prototype, "checkBulk", () => forgetInsertions),
     violation: DUPLICATE,
     seed: 1,
   },
   {
     name: "a key that gives up a term still counts as its holder",
-    inject: () => patch(TermMarks.prototype, "lossesOf", () => () => []),
+    inject: () => patch(TermReservations.prototype, "lossesOf", () => () => []),
     violation: /a swap was refused/,
     seed: 1,
   },
@@ -43,8 +43,8 @@ function proceedUnchecked(...[, , proceed]: [unknown, unknown, () => void]): voi
   proceed();
 }
 
-function forgetGains(this: { gains: Map<unknown, unknown> }): boolean {
-  this.gains.clear();
+function forgetInsertions(this: { insertions: Map<unknown, unknown> }): boolean {
+  this.insertions.clear();
   return false;
 }
 

@@ -127,20 +127,20 @@ function resolveHeartbeats(options: SocketAdapterOptions): Heartbeats {
 function encode(message: ClusterMessage | ClusterResponse): Uint8Array {
   const bytes: unknown[] = [];
   // A random placeholder key for binary data, which cannot collide with message content.
-  const mark = randomUUID();
+  const placeholder = randomUUID();
   const text = JSON.stringify(message, function (this: Record<string, unknown>, name, value) {
     const given = this[name];
     const isBytes = given instanceof ArrayBuffer || ArrayBuffer.isView(given);
-    return isBytes ? { [mark]: bytes.push(given) - 1 } : value;
+    return isBytes ? { [placeholder]: bytes.push(given) - 1 } : value;
   });
-  return serialize([text, mark, bytes]);
+  return serialize([text, placeholder, bytes]);
 }
 
 function decode<Message extends ClusterMessage | ClusterResponse>(content: Uint8Array): Message {
-  const [text, mark, bytes] = deserialize(content);
+  const [text, placeholder, bytes] = deserialize(content);
   const restored = (_name: string, value: unknown) => {
-    const isMarked = typeof value === "object" && value !== null && mark in value;
-    return isMarked ? bytes[(value as Record<string, number>)[mark] as number] : value;
+    const isPlaceholder = typeof value === "object" && value !== null && placeholder in value;
+    return isPlaceholder ? bytes[(value as Record<string, number>)[placeholder] as number] : value;
   };
   return JSON.parse(text, bytes.length > 0 ? restored : undefined);
 }

@@ -50,7 +50,7 @@ export interface CallSettings {
 /** Shared by the many commands of one call, which are all on one keyspace. See `ManyCommands`. */
 export interface Burst {
   /** Whether they can give keys new terms, which a unique index has to check. */
-  readonly mayGainTerms: boolean;
+  readonly mayInsertTerms: boolean;
   /** Whether only some are in flight at a time. The others then miss the engine's path for puts. */
   isPaced: boolean;
 }

@@ -116,7 +116,7 @@ export class IndexWork {
   async race() {
     await sleep(RACE_MS - (Date.now() % RACE_MS));
     const round = Math.round(Date.now() / RACE_MS);
-    // No key has had this email, so only the rivals' checks keep it unique.
+    // No key has had this email, so only the checks of the competing writes keep it unique.
     const fields = { email: `${round}@example.org`, team: pick(TEAMS) };
     if (round % 2 === 0) await this.people.command(pick(KEYS), { set: fields });
     else await this.store.set(pick(KEYS), fields);

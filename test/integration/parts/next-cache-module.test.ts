@@ -1,10 +1,10 @@
 /** Tag revalidation in the Next.js cache module. */
 import { expect, it } from "vitest";
 import {
-  MARKS,
   type NextCacheCommand,
   type NextCacheEntry,
   nextCacheModule,
+  REVALIDATIONS,
 } from "../../../ts/parts/nextjs/module.ts";
 import { WatchedMap } from "../../../ts/shard/cache/watched-map.ts";
 import { assertValuePerKey } from "../../../ts/tools/testing/index.ts";
@@ -17,7 +17,7 @@ const entry: NextCacheEntry = {
   version: 0,
 };
 
-/** Runs the module on the `MARKS` key, as a shard would. */
+/** Runs the module on the `REVALIDATIONS` key, as a shard would. */
 class Marks {
   now = START;
   private kept: Parameters<typeof nextCacheModule.command>[0];
@@ -25,14 +25,14 @@ class Marks {
   mark(tags: readonly string[], after?: number): void {
     const command = { type: "mark", tags, ...(after === undefined ? {} : { after }) } as const;
     const context = { now: this.now, random: () => 0 };
-    [, , this.kept] = nextCacheModule.command(this.kept, 1, MARKS, command, context);
+    [, , this.kept] = nextCacheModule.command(this.kept, 1, REVALIDATIONS, command, context);
   }
 
   /** The versions below which entries with these tags are expired and stale. */
   of(...tags: readonly string[]): unknown {
     const context = { now: this.now, random: () => 0 };
     const kept = this.kept as NonNullable<typeof this.kept>;
-    const [status] = nextCacheModule.query(kept, 1, MARKS, tags, context);
+    const [status] = nextCacheModule.query(kept, 1, REVALIDATIONS, tags, context);
     const counted = (version: number) => version && version - START;
     return status.type === "standing" && [status.gone, status.stale].map(counted);
   }
@@ -43,7 +43,11 @@ it("passes the module check", () => {
     ...{ type: "mark", tags: [random() < 0.5 ? "a" : "b"] },
     ...(random() < 0.5 ? {} : { after: 10 }),
   });
-  assertValuePerKey(nextCacheModule, { keys: [MARKS], commands: mark, queries: [["a", "b"]] });
+  assertValuePerKey(nextCacheModule, {
+    keys: [REVALIDATIONS],
+    commands: mark,
+    queries: [["a", "b"]],
+  });
   assertValuePerKey(nextCacheModule, {
     ...{ keys: ["page"], queries: [[]] },
     commands: [{ type: "set", entry, lifetime: 10 }],
@@ -103,7 +107,7 @@ it.each([
   const kept = { type: "marks", last: count, floor: 0, tags: tags as never } as const;
   const context = { now: START, random: () => 0 };
   const command = { type: "mark", tags: ["new"] } as const;
-  const [, , next] = nextCacheModule.command(kept, 1, MARKS, command, context);
+  const [, , next] = nextCacheModule.command(kept, 1, REVALIDATIONS, command, context);
   // Another object would be checked as a whole.
   expect(next === kept).toBe(true);
   expect(notes.touched.size).toBe(written.length);
@@ -114,9 +118,10 @@ it("takes a mark of 0.4.0, which has no time, as later than any build", () => {
   const tags = new Map([["old", { gone: 5, stale: 5, goesAt: Number.POSITIVE_INFINITY }]]);
   const stored = { type: "marks", last: 5, floor: 0, tags } as const;
   const context = { now: START, random: () => 0 };
-  const statusOf = (tag: string) => nextCacheModule.query(stored, 1, MARKS, [tag], context)[0];
+  const statusOf = (tag: string) =>
+    nextCacheModule.query(stored, 1, REVALIDATIONS, [tag], context)[0];
   expect(statusOf("old")).toMatchObject({ goneTime: Number.POSITIVE_INFINITY });
   expect(statusOf("other")).toMatchObject({ goneTime: 0, staleTime: 0 });
-  nextCacheModule.command(stored, 1, MARKS, { type: "mark", tags: ["old"] }, context);
+  nextCacheModule.command(stored, 1, REVALIDATIONS, { type: "mark", tags: ["old"] }, context);
   expect(statusOf("old")).toMatchObject({ goneTime: START, staleTime: START });
 });

@@ -184,7 +184,7 @@ export class UniqueIndexTasks {
     return `fresh-${this.series++}@example.com`;
   }
 
-  /** A transaction and some commands race, while a leader loses its marks. */
+  /** A transaction and some commands race, while a leader loses its reservations. */
   private async raceUnderFault(people: PeopleKeyspace, site: TaskProcess): Promise<void> {
     if (!this.checker.isUnique) return;
     const email = this.freshEmail();
@@ -196,13 +196,13 @@ export class UniqueIndexTasks {
       await this.tasks.sleep(site, RACE_MS);
       await action();
     };
-    const rival = () => this.race(people, email);
-    const fault = () => this.loseMarks(site);
-    await allSettled([operation.commit(), ...[rival, rival, fault, fault].map(later)]);
+    const compete = () => this.race(people, email);
+    const fault = () => this.loseReservations(site);
+    await allSettled([operation.commit(), ...[compete, compete, fault, fault].map(later)]);
   }
 
   /** Deposes a leader, or makes those of this process abandon their proposals. */
-  private loseMarks({ lifecycle }: TaskProcess): void {
+  private loseReservations({ lifecycle }: TaskProcess): void {
     const { chance, isRunning } = this.tasks;
     if (!isRunning) return;
     if (chance.chance(0.5)) {

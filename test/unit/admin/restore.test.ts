@@ -2,7 +2,7 @@
 import { expect, it } from "vitest";
 import { readRestoreTime } from "../../../ts/admin/backup/restore-time.ts";
 import { DigestSet, digestOf } from "../../../ts/admin/backup-file/digest-set.ts";
-import { inSteps, type Trader } from "../../../ts/admin/backup-file/trades.ts";
+import { inSteps, type SavedHolder } from "../../../ts/admin/backup-file/holder-order.ts";
 import { FIRST_CLIENT_NODE } from "../../../ts/base/limits.ts";
 import { isAllowed } from "../../../ts/calls/transactions/request-checks.ts";
 
@@ -52,22 +52,22 @@ it("keeps all digests while the set grows", () => {
   expect(digests.filter((it) => set.has(it))).toEqual(members);
 });
 
-it("orders a long chain of trades with cycles in a second index", () => {
-  const traders = Array.from(
+it("orders a long chain of holders with cycles in a second index", () => {
+  const entries = Array.from(
     { length: 50_000 },
-    (_, at): Trader => ({
+    (_, at): SavedHolder => ({
       identity: at,
       bytes: new Uint8Array(1),
-      gains: [`a:${at}`, `b:${at}`],
-      holds: [`a:${at - 1}`, `b:${at ^ 1}`],
+      savedTerms: [`a:${at}`, `b:${at}`],
+      currentTerms: [`a:${at - 1}`, `b:${at ^ 1}`],
     }),
   );
-  const steps = inSteps({ name: "kv", needsCheck: true, canHold: true }, traders);
+  const steps = inSteps({ name: "kv", needsCheck: true, canHold: true }, entries);
   const stepOf = new Map(steps.flatMap((step, at) => step.map((it) => [it.identity, at] as const)));
   const step = (key: number) => stepOf.get(key) ?? -1;
-  const isInOrder = (_: Trader, at: number) =>
+  const isInOrder = (_: SavedHolder, at: number) =>
     step(at + 1) <= step(at) && step(at ^ 1) === step(at);
-  expect([stepOf.size, traders.every(isInOrder)]).toEqual([50_000, true]);
+  expect([stepOf.size, entries.every(isInOrder)]).toEqual([50_000, true]);
 });
 
 it("lets only members restore a key in a transaction", () => {

@@ -15,7 +15,7 @@ withClients();
 const timedOut = (outcome: string) => [{ code: "TIMEOUT", outcome }];
 
 function sendMany(count: number, isPaced: boolean, options: Partial<CallSettings> = {}) {
-  const call = { ...DEFAULT_CALL, ...options, burst: { mayGainTerms: true, isPaced } };
+  const call = { ...DEFAULT_CALL, ...options, burst: { mayInsertTerms: true, isPaced } };
   return Array.from({ length: count }, (_, key) => settled(client.command(KEYSPACE, key, 1, call)));
 }
 

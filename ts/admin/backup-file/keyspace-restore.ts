@@ -2,13 +2,13 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { groupOf, isSavedGroup } from "./group-names.ts";
+import type { SavedHolder } from "./holder-order.ts";
 import type { KeyspaceSides, OnRead, SelectedChunk } from "./keyspace-sides.ts";
 import type { EntryChunk, PlacedEntries, RestoreTarget, TargetKeyspace } from "./ports.ts";
 import { surplusKeys } from "./prune.ts";
 import { sendChunks } from "./send-chunks.ts";
-import type { Trader } from "./trades.ts";
 import type { RestoredKeyspace } from "./types.ts";
-import { planTrades } from "./unique-conflicts.ts";
+import { planHolders } from "./unique-conflicts.ts";
 
 type Counts = { -readonly [Field in keyof RestoredKeyspace]: RestoredKeyspace[Field] };
 
@@ -19,7 +19,7 @@ export class KeyspaceRestore {
   private readonly target: RestoreTarget;
   /** Only a dry run can lack it. */
   private readonly into: TargetKeyspace | undefined;
-  private trades: readonly Trader[][] = [];
+  private holderSteps: readonly SavedHolder[][] = [];
 
   constructor(sides: KeyspaceSides, target: RestoreTarget, into: TargetKeyspace | undefined) {
     this.sides = sides;
@@ -57,7 +57,8 @@ export class KeyspaceRestore {
 
   /** Compares the terms of unique indexes. @throws `UNIQUE_VIOLATION` */
   async unique(onRead: OnRead): Promise<void> {
-    if (this.into !== undefined) this.trades = await planTrades(this.sides, this.into, onRead);
+    if (this.into !== undefined)
+      this.holderSteps = await planHolders(this.sides, this.into, onRead);
   }
 
   /** Tells a part such as a queue that its keys are being written, or have been. */
@@ -82,10 +83,10 @@ export class KeyspaceRestore {
 
   /** Writes the entries. A step that a unique index refuses changes none of its keys. */
   async place(onRead: OnRead): Promise<void> {
-    const { sides, target, trades } = this;
+    const { sides, target, holderSteps } = this;
     const into = this.into as TargetKeyspace;
     const { overwrite = false, exact, signal } = sides.options;
-    for (const step of trades) {
+    for (const step of holderSteps) {
       signal?.throwIfAborted();
       const entries = Buffer.concat(step.map(({ bytes }) => bytes));
       // A single value may be too large for a transaction.
@@ -94,8 +95,8 @@ export class KeyspaceRestore {
       this.add(step.length, { placed: step.length, differing: step.length, equal: 0 });
       onRead(0, 0);
     }
-    const traded = new Set(trades.flat().map(({ identity }) => identity));
-    await this.send(sides.chunks(traded), onRead, async ({ count, entries }) => {
+    const written = new Set(holderSteps.flat().map(({ identity }) => identity));
+    await this.send(sides.chunks(written), onRead, async ({ count, entries }) => {
       const reply = await target.place(into, entries, { overwrite, exact });
       if (reply.differing > 0 && !overwrite) throw conflict(into.name, reply.example, true);
       this.add(count, reply);

@@ -220,7 +220,7 @@ export interface RestoreTarget {
   mark(keyspace: Registration, step: RestoreStep): Promise<void>;
   /** A dry run of `place`. Only after `inspect` may the rule be another than the default. */
   check(keyspace: Registration, entries: Uint8Array, rule?: ConflictRule): Promise<PlacedEntries>;
-  /** Overwrites keys in one transaction, whose limits apply. They may trade unique terms. */
+  /** Overwrites keys in one transaction, whose limits apply. They may swap unique terms. */
   swap(keyspace: Registration, entries: Uint8Array): Promise<void>;
   /**
    * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different

@@ -6,13 +6,13 @@ import { hasNullTerm, TermReader } from "../../base/indexes/terms.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
 import { DIGESTS_MAX, type Digest, DigestSet, digestOf, partsFor } from "./digest-set.ts";
+import { inSteps, type SavedHolder, tooManyHolders } from "./holder-order.ts";
 import { digestOfKey, type KeyspaceSides, type OnRead } from "./keyspace-sides.ts";
 import type { TargetKeyspace } from "./ports.ts";
-import { inSteps, type Trader, tooManyTrades } from "./trades.ts";
 
 /** The keys with traded terms that a restore keeps in memory, and the size of their entries. */
-const TRADERS_MAX = 100_000;
-const TRADER_BYTES_MAX = 64 * 1024 * 1024;
+const OVERWRITTEN_MAX = 100_000;
+const OVERWRITTEN_BYTES_MAX = 64 * 1024 * 1024;
 
 /** An index's name, a colon, and a value's encoded terms in it. */
 type Term = string;
@@ -20,25 +20,25 @@ type Term = string;
 type Side = "saved" | "current";
 
 /**
- * Finds the *rivals*: current keys with a term that the backup gives to another key. A rival must be
- * deleted by the restore, or be a *trader*, which it overwrites. Returns the traders in steps. Once
- * these are written, the other entries can follow in any order.
+ * Finds the current holders of the terms that the backup gives to other keys. The restore must
+ * delete or overwrite each of them. Returns the saved entries of the overwritten ones, in steps.
+ * Once these are written, the other entries can follow in any order.
  *
- * @throws `UNIQUE_VIOLATION` for any other rival, or if two saved keys have the same term.
+ * @throws `UNIQUE_VIOLATION` for any other holder, or if two saved keys have the same term.
  * @throws `INVALID_TERM` for a saved value on which an index cannot be enforced.
  */
-export async function planTrades(
+export async function planHolders(
   sides: KeyspaceSides,
   into: TargetKeyspace,
   onRead: OnRead,
-): Promise<Trader[][]> {
+): Promise<SavedHolder[][]> {
   if (!into.uniqueIndexes?.length) return [];
   const check = new UniqueCheck(sides, into);
-  const rivals = await check.findRivals(onRead);
-  if (rivals.size === 0) return [];
-  const traders = await check.readTraders(rivals);
-  await check.linkTraders(rivals, traders);
-  return inSteps(into, [...traders.values()]);
+  const holders = await check.findHolders(onRead);
+  if (holders.size === 0) return [];
+  const overwritten = await check.readOverwritten(holders);
+  await check.readCurrentTerms(holders, overwritten);
+  return inSteps(into, [...overwritten.values()]);
 }
 
 class UniqueCheck {
@@ -53,9 +53,9 @@ class UniqueCheck {
   }
 
   /** Reads both sides once for each part of the saved terms that fits in memory. */
-  async findRivals(onRead: OnRead): Promise<DigestSet> {
+  async findHolders(onRead: OnRead): Promise<DigestSet> {
     const { sides, into } = this;
-    const rivals = new DigestSet();
+    const holders = new DigestSet();
     // Each term takes two digests.
     const parts = partsFor(2 * this.readers.length * (await sides.savedKeysMax()));
     for (const [at, isInPart] of parts.entries()) {
@@ -68,40 +68,48 @@ class UniqueCheck {
         for (const entry of entries) {
           const isOthers = (term: Term) =>
             saved.has(digestOf(term)) && !saved.has(digestOfClaim(term, entry));
-          if (this.termsOf(entry).some(isOthers)) rivals.add(digestOfKey(entry));
+          if (this.termsOf(entry).some(isOthers)) holders.add(digestOfKey(entry));
         }
-        if (rivals.size > DIGESTS_MAX) throw tooManyTrades(into, `over ${DIGESTS_MAX} keys`);
+        if (holders.size > DIGESTS_MAX) throw tooManyHolders(into, `over ${DIGESTS_MAX} keys`);
       }
     }
-    return rivals;
+    return holders;
   }
 
-  /** The saved entries that overwrite rivals. */
-  async readTraders(rivals: DigestSet): Promise<Map<KeyIdentity, Trader>> {
-    const traders = new Map<KeyIdentity, Trader>();
-    if (!this.sides.options.overwrite) return traders;
+  /** The saved entries that overwrite holders. */
+  async readOverwritten(holders: DigestSet): Promise<Map<KeyIdentity, SavedHolder>> {
+    const overwritten = new Map<KeyIdentity, SavedHolder>();
+    if (!this.sides.options.overwrite) return overwritten;
     let total = 0;
     for await (const entries of this.sides.savedEntries()) {
-      for (const entry of entries.filter((it) => rivals.has(digestOfKey(it)))) {
+      for (const entry of entries.filter((it) => holders.has(digestOfKey(it)))) {
         const { identity } = entry;
         // A view would keep the whole chunk alive.
         const bytes = new Uint8Array(entry.bytes);
-        traders.set(identity, { identity, bytes, gains: this.termsOf(entry), holds: [] });
+        overwritten.set(identity, {
+          identity,
+          bytes,
+          savedTerms: this.termsOf(entry),
+          currentTerms: [],
+        });
         total += bytes.length;
       }
-      if (traders.size > TRADERS_MAX || total > TRADER_BYTES_MAX)
-        throw tooManyTrades(this.into, `over ${TRADERS_MAX} keys or 64 MiB of values`);
+      if (overwritten.size > OVERWRITTEN_MAX || total > OVERWRITTEN_BYTES_MAX)
+        throw tooManyHolders(this.into, `over ${OVERWRITTEN_MAX} keys or 64 MiB of values`);
     }
-    return traders;
+    return overwritten;
   }
 
-  /** Records the traders' current terms, and checks that all other rivals will be deleted. */
-  async linkTraders(rivals: DigestSet, traders: ReadonlyMap<KeyIdentity, Trader>): Promise<void> {
+  /** Records the current terms of the overwritten holders. Throws if another one would stay. */
+  async readCurrentTerms(
+    holders: DigestSet,
+    overwritten: ReadonlyMap<KeyIdentity, SavedHolder>,
+  ): Promise<void> {
     for await (const entries of this.sides.currentEntries(this.into)) {
       for (const entry of entries) {
-        const trader = traders.get(entry.identity);
-        if (trader !== undefined) trader.holds = this.termsOf(entry);
-        else if (!this.sides.isDeletable(entry) && rivals.has(digestOfKey(entry)))
+        const saved = overwritten.get(entry.identity);
+        if (saved !== undefined) saved.currentTerms = this.termsOf(entry);
+        else if (!this.sides.isDeletable(entry) && holders.has(digestOfKey(entry)))
           await this.refuseSharedTerm(entry, "current");
       }
     }
@@ -146,7 +154,7 @@ class UniqueCheck {
     });
   }
 
-  /** Throws if another saved key has one of an entry's terms. A rival may have changed since. */
+  /** Throws if another saved key has one of an entry's terms. A holder may have changed since. */
   private async refuseSharedTerm(entry: EntryImage, side: Side): Promise<void> {
     const own = this.termsOf(entry);
     for await (const entries of this.sides.savedEntries()) {

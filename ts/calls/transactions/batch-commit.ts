@@ -455,9 +455,12 @@ export class BatchCommit implements Commit {
       this.distribute();
       this.refuse(this.refusals.find());
       for (const member of this.members) {
-        const gain = this.refusals.duplicates.get(member);
-        if (gain)
-          member.commit.refused = { refusal: uniqueViolation(gain), keyspace: gain.keyspace };
+        const insertion = this.refusals.duplicates.get(member);
+        if (insertion)
+          member.commit.refused = {
+            refusal: uniqueViolation(insertion),
+            keyspace: insertion.keyspace,
+          };
       }
     }
     if (failure === null || !this.isShared)

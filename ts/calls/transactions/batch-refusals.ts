@@ -1,7 +1,7 @@
 /** Tracks which transactions of a batch are refused, and whether all shards agree on that. */
 import { isRefusal, type PackedAnswer } from "../../replica/machine/result.ts";
 import type { MemberPlan, OperationRange } from "../../shard/protocol/transaction-messages.ts";
-import type { Duplicate, Gain } from "../../shard/protocol/unique-terms.ts";
+import type { Duplicate, TermInsertion } from "../../shard/protocol/unique-terms.ts";
 import type { PlannedKey } from "./plan.ts";
 
 /** A transaction in a batch. */
@@ -31,7 +31,7 @@ export interface Expected<M> {
   /** The key on which each suspect is expected to fail. */
   readonly suspects: ReadonlyMap<M, PlannedKey>;
   /** The unique term that each duplicate is expected to find taken. */
-  readonly duplicates: ReadonlyMap<M, Gain>;
+  readonly duplicates: ReadonlyMap<M, TermInsertion>;
 }
 
 /**
@@ -47,9 +47,9 @@ export interface Expected<M> {
  */
 export class BatchRefusals<M extends Member> implements Expected<M> {
   readonly suspects: ReadonlyMap<M, PlannedKey>;
-  readonly duplicates: ReadonlyMap<M, Gain>;
+  readonly duplicates: ReadonlyMap<M, TermInsertion>;
   /** Set if the home shard has found other duplicates. */
-  private corrected: ReadonlyMap<M, Gain> | undefined;
+  private corrected: ReadonlyMap<M, TermInsertion> | undefined;
   private readonly members: readonly M[];
   /** By merged key. */
   private readonly parts: ReadonlyMap<PlannedKey, readonly Part<M>[]>;
@@ -98,7 +98,9 @@ export class BatchRefusals<M extends Member> implements Expected<M> {
   }
 
   correctDuplicates(found: readonly Duplicate[]): void {
-    this.corrected = new Map(found.map(([place, gain]) => [this.members[place] as M, gain]));
+    this.corrected = new Map(
+      found.map(([place, insertion]) => [this.members[place] as M, insertion]),
+    );
   }
 
   get hasOtherDuplicates(): boolean {

@@ -5,8 +5,8 @@ import type { TransactionReply } from "../../shard/protocol/transaction-messages
 import {
   FINDING,
   type Finding,
-  type Gain,
   type ProbeRequest,
+  type TermInsertion,
 } from "../../shard/protocol/unique-terms.ts";
 
 /** A keyspace as this node knows it. Its shards may be outdated. */
@@ -22,27 +22,33 @@ export interface ProbeContext {
 }
 
 /**
- * Resolves to one finding per gain, as soon as all are taken or all shards have answered. Requests
+ * Resolves to one finding per term, as soon as all are taken or all shards have answered. Requests
  * name hash ranges, and the replies must cover them, so a split or merge cannot hide a key.
  */
 export function probeShards(
   context: ProbeContext,
   writer: string,
-  gains: readonly Gain[],
+  insertions: readonly TermInsertion[],
 ): Promise<Finding[]> {
-  const findings = new Map<Gain, Finding>(gains.map((gain) => [gain, FINDING.free]));
+  const findings = new Map<TermInsertion, Finding>(
+    insertions.map((insertion) => [insertion, FINDING.free]),
+  );
   return new Promise((resolve) => {
     let taken = 0;
     const end = () => resolve([...findings.values()]);
-    const record = (own: readonly Gain[], found: readonly Finding[]) => {
-      for (const [at, gain] of own.entries()) {
+    const record = (own: readonly TermInsertion[], found: readonly Finding[]) => {
+      for (const [at, insertion] of own.entries()) {
         const finding = found[at] ?? FINDING.unreachable;
-        if (finding <= (findings.get(gain) as Finding)) continue;
-        findings.set(gain, finding);
-        if (finding === FINDING.taken && ++taken === gains.length) end();
+        if (finding <= (findings.get(insertion) as Finding)) continue;
+        findings.set(insertion, finding);
+        if (finding === FINDING.taken && ++taken === insertions.length) end();
       }
     };
-    const probe = async (keyspace: number, { start, end }: HashRange, own: readonly Gain[]) => {
+    const probe = async (
+      keyspace: number,
+      { start, end }: HashRange,
+      own: readonly TermInsertion[],
+    ) => {
       while (start < end) {
         const request = { type: "probe", start, end, writer, gains: own } as const;
         const reply = await context.sendToOwner(keyspace, start, request);
@@ -51,8 +57,8 @@ export function probeShards(
         start = reply.end;
       }
     };
-    const probes = [...new Set(gains.map(({ keyspace }) => keyspace))].flatMap((name) => {
-      const own = gains.filter(({ keyspace }) => keyspace === name);
+    const probes = [...new Set(insertions.map(({ keyspace }) => keyspace))].flatMap((name) => {
+      const own = insertions.filter(({ keyspace }) => keyspace === name);
       const keyspace = context.keyspace(name);
       if (keyspace === undefined) return [Promise.resolve(record(own, []))];
       // The ranges cover all hashes, whatever the directory shows during a transfer.

@@ -32,7 +32,7 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
         isHome(it.home) &&
         areKeys(it.keys, isMember) &&
         isList(it.participants, isParticipant) &&
-        areGains(it.gains ?? []) &&
+        areInsertions(it.gains ?? []) &&
         areTermChanges(it.termChanges ?? [])
       );
     case "probe":
@@ -71,20 +71,20 @@ function isParticipant(value: unknown): boolean {
   return isTuple(value, [WORD_END, HASH_END, NUMBER_END]) && value[2] !== 0;
 }
 
-function areGains(value: unknown): boolean {
-  const isGain = (given: unknown) => {
+function areInsertions(value: unknown): boolean {
+  const isInsertion = (given: unknown) => {
     const { keyspace, index, term, key, hash } = Object(given) as Readonly<Record<string, unknown>>;
     const isNamed = typeof keyspace === "string" && typeof index === "string";
     const isTerm = typeof term === "string" && /^\d{1,9}:/.test(term);
     return isNamed && isTerm && isKey(key) && isBelow(hash, HASH_END);
   };
-  return Array.isArray(value) && [...value].every(isGain);
+  return Array.isArray(value) && [...value].every(isInsertion);
 }
 
 function areTermChanges(value: unknown): boolean {
   const isChange = (given: unknown) => {
     const { place, keyspace, key, before, after } = Object(given) as Record<string, unknown>;
-    const hasTerms = isList(before, (term) => typeof term === "string") && areGains(after);
+    const hasTerms = isList(before, (term) => typeof term === "string") && areInsertions(after);
     return isPlace(place) && typeof keyspace === "string" && isKey(key) && hasTerms;
   };
   return Array.isArray(value) && [...value].every(isChange);

@@ -1,4 +1,4 @@
-/** Writes backup entries in one transaction, so that their keys can trade unique terms. */
+/** Writes backup entries in one transaction, so that their keys can swap unique terms. */
 import type { Key } from "../../base/codec/key.ts";
 import { BACKUP_OWNER_WAIT_MS } from "../../base/limits.ts";
 import { AttemptHistory } from "./batch-commit.ts";

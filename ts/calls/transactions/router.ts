@@ -15,7 +15,7 @@ import {
   type TransactionReply,
   type TransactionRequest,
 } from "../../shard/protocol/transaction-messages.ts";
-import type { Finding, Gain, ProbeRequest } from "../../shard/protocol/unique-terms.ts";
+import type { Finding, ProbeRequest, TermInsertion } from "../../shard/protocol/unique-terms.ts";
 import { OWN_CALL } from "../call.ts";
 import type { Reads } from "../read/reads.ts";
 import type { Caller, NodeRpc } from "../rpc/node-rpc.ts";
@@ -85,9 +85,9 @@ export class TransactionRouter implements TransactionPeers {
     return Promise.resolve(isRemoved ? DONE : ELSEWHERE);
   }
 
-  probe(writer: string, gains: readonly Gain[]): Promise<Finding[]> {
+  probe(writer: string, insertions: readonly TermInsertion[]): Promise<Finding[]> {
     const { keyspace } = this.context;
-    return probeShards({ keyspace, sendToOwner: this.sendToOwner.bind(this) }, writer, gains);
+    return probeShards({ keyspace, sendToOwner: this.sendToOwner.bind(this) }, writer, insertions);
   }
 
   checkWindow(keyspace: string): CheckWindow {

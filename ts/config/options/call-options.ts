@@ -93,8 +93,8 @@ export class BurstOptions implements CommandOptions {
   readonly settings: CallSettings;
 
   /** @throws `INVALID_OPTION` */
-  constructor(options: CallOptions | undefined, mayGainTerms: boolean) {
-    this.settings = { ...resolveCallOptions(options), burst: { mayGainTerms, isPaced: false } };
+  constructor(options: CallOptions | undefined, mayInsertTerms: boolean) {
+    this.settings = { ...resolveCallOptions(options), burst: { mayInsertTerms, isPaced: false } };
   }
 }
 

@@ -30,7 +30,7 @@ export interface TlsSettings {
 const PARTS = ["ca", "cert", "key"] as const;
 type Part = (typeof PARTS)[number];
 
-const MARKS: Readonly<Record<Part, RegExp>> = {
+const PEM_HEADERS: Readonly<Record<Part, RegExp>> = {
   ca: /-----BEGIN CERTIFICATE-----/,
   cert: /-----BEGIN CERTIFICATE-----/,
   key: /-----BEGIN [A-Z ]*PRIVATE KEY-----/,
@@ -60,7 +60,7 @@ export function resolveTls(
 }
 
 function read(value: (part: Part) => unknown, name: (part: Part) => string): TlsSettings {
-  const [ca, cert, key] = PARTS.map((part) => pem(value(part), name(part), MARKS[part]));
+  const [ca, cert, key] = PARTS.map((part) => pem(value(part), name(part), PEM_HEADERS[part]));
   const settings = { ca, cert } as TlsSettings;
   Object.defineProperty(settings, "key", { value: key });
   return settings;

@@ -272,7 +272,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
       if (local === undefined) return this.sendLater(key, arg, call);
       const { number, checks } = local;
       checks?.commands.check(arg);
-      if (call.burst?.mayGainTerms) call.burst.isPaced = local.hasUniqueIndex;
+      if (call.burst?.mayInsertTerms) call.burst.isPaced = local.hasUniqueIndex;
       const { client } = this.endpoint.gateway().core;
       // The engine would apply a put even if the name now belongs to another kind of keyspace.
       const mayPut = call.id === undefined && !local.predatesRemoval;

@@ -5,11 +5,11 @@ import { checkOptions } from "../../base/validation.ts";
 import { type CallOptions, type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
 import {
-  MARKS,
   type NextCacheCommand,
   type NextCacheEntry,
   type NextCacheKey,
   nextCacheModule,
+  REVALIDATIONS,
   type TagStatus,
   timeOf,
 } from "./module.ts";
@@ -62,9 +62,9 @@ const WAIT_MS = 500;
  * the cache does.
  */
 const REOPEN_CODES: ReadonlySet<string> = new Set(["MODULE_NOT_BOUND", "NO_SUCH_KEYSPACE"]);
-/** Version 0: when marks are unreadable, any of them may postdate the computation. */
+/** Version 0: when revalidations are unreadable, any of them may postdate the computation. */
 const MISS: NextCacheLookup = { version: 0, isUnreachable: true };
-const UNMARKED: TagStatus = {
+const NOT_REVALIDATED: TagStatus = {
   type: "standing",
   last: 0,
   gone: 0,
@@ -136,7 +136,7 @@ export class NextCache {
       await this.write(async (keyspace) => {
         const known = version ?? (await readTagStatus(keyspace, [])).last;
         if (replacesPrerendered && !(await isReplaced(keyspace, key)))
-          await keyspace.command(MARKS, { type: "mark", tags: [replacedTag(key)] });
+          await keyspace.command(REVALIDATIONS, { type: "mark", tags: [replacedTag(key)] });
         const entry: NextCacheEntry = { type: "entry", content, tags, version: known };
         await keyspace.command(storageKey(key), { type: "set", entry, lifetime });
       });
@@ -149,7 +149,9 @@ export class NextCache {
   async revalidate(given: readonly string[], seconds?: number): Promise<void> {
     const tags = copyOptions(given);
     const after = seconds === undefined ? {} : { after: seconds * 1000 };
-    await this.write((keyspace) => keyspace.command(MARKS, { type: "mark", tags, ...after }));
+    await this.write((keyspace) =>
+      keyspace.command(REVALIDATIONS, { type: "mark", tags, ...after }),
+    );
   }
 
   /** As `Keyspace.beforeClose`, once the keyspace is open. */
@@ -248,11 +250,11 @@ async function readTagStatus(
   keyspace: NextCacheKeyspace,
   tags: readonly string[],
 ): Promise<TagStatus> {
-  const found = await keyspace.query(MARKS, tags, NO_RETRY);
-  return found?.type === "standing" ? found : UNMARKED;
+  const found = await keyspace.query(REVALIDATIONS, tags, NO_RETRY);
+  return found?.type === "standing" ? found : NOT_REVALIDATED;
 }
 
-/** Marks outlive entries, so a tag of its own records that a prerendered page was replaced. */
+/** Revalidations outlive entries, so a tag records that a prerendered page was replaced. */
 function replacedTag(key: string): string {
   return `raft-kv replaced ${storageKey(key)}`;
 }

@@ -4,11 +4,11 @@ import type { Put } from "../../shard/module/module.ts";
 import { applyPut } from "../../shard/module/put.ts";
 import { unknownRequest } from "../unknown-request.ts";
 
-/** The key that stores all marks. A mark records the revalidation of a tag. */
-export const MARKS = ["marks"] as const;
+/** The key that stores the latest revalidation of each tag. */
+export const REVALIDATIONS = ["marks"] as const;
 
-/** An entry's key, or `MARKS`. */
-export type NextCacheKey = string | typeof MARKS;
+/** An entry's key, or `REVALIDATIONS`. */
+export type NextCacheKey = string | typeof REVALIDATIONS;
 
 /** A cached page, response or component. */
 export interface NextCacheEntry {
@@ -20,7 +20,7 @@ export interface NextCacheEntry {
 }
 
 /** The entry versions that a tag invalidates. */
-interface Mark {
+interface Revalidation {
   /** Lower versions are expired. */
   readonly gone: number;
   /** Lower versions are stale. */
@@ -32,15 +32,15 @@ interface Mark {
   readonly staleTime?: number | undefined;
 }
 
-interface Marks {
+interface Revalidations {
   readonly type: "marks";
   /** The sequence number of the last revalidation. */
   last: number;
-  /** Replaces evicted marks: lower versions are expired regardless of their tags. */
+  /** Replaces evicted revalidations: lower versions are expired regardless of their tags. */
   floor: number;
   /** When the revalidation numbered `floor` happened. 0.4.0 did not record it. */
   floorTime?: number;
-  readonly tags: Map<string, Mark>;
+  readonly tags: Map<string, Revalidation>;
 }
 
 /** Commands of the module. Durations are in milliseconds. */
@@ -49,7 +49,7 @@ export type NextCacheCommand =
   /** Makes entries with these tags stale now and expired after `after` (default: immediately). */
   | { readonly type: "mark"; readonly tags: readonly string[]; readonly after?: number };
 
-/** The combined marks of a set of tags. */
+/** The combined revalidations of a set of tags. */
 export interface TagStatus {
   readonly type: "standing";
   readonly last: number;
@@ -63,19 +63,19 @@ export interface TagStatus {
   readonly staleTime: number;
 }
 
-/** About 5 MiB of marks. Beyond that, the oldest is evicted and the floor raised. */
+/** About 5 MiB of revalidations. Beyond that, the oldest is evicted and the floor raised. */
 const TAGS_MAX = 50_000;
-const NO_MARK: Mark = { gone: 0, stale: 0, goesAt: Number.POSITIVE_INFINITY };
+const NO_REVALIDATION: Revalidation = { gone: 0, stale: 0, goesAt: Number.POSITIVE_INFINITY };
 
 /**
- * The module. A query on `MARKS` takes a list of tags.
+ * The module. A query on `REVALIDATIONS` takes a list of tags.
  *
  * Revalidations are numbered, and each entry records the last number before it was computed.
  * Ordering therefore needs no clock, and an entry can be checked against tags that were unknown
  * when it was written.
  */
 export const nextCacheModule: ValuePerKey<
-  NextCacheEntry | Marks,
+  NextCacheEntry | Revalidations,
   NextCacheKey,
   NextCacheCommand,
   boolean | null,
@@ -92,23 +92,26 @@ export const nextCacheModule: ValuePerKey<
     if (command.type !== "mark" || !Array.isArray(command.tags)) {
       throw unknownRequest("command");
     }
-    const marks = stored?.type === "marks" ? stored : newMarks(context.now);
-    addMark(marks, command.tags, command.after, context.now);
-    return [null, 1, marks, 1];
+    const revalidations = stored?.type === "marks" ? stored : newRevalidations(context.now);
+    revalidate(revalidations, command.tags, command.after, context.now);
+    return [null, 1, revalidations, 1];
   },
   query(stored, _size, _key, names, context) {
     if (stored.type === "entry") return [stored, 1];
-    const marks = names.map((name) => markOf(stored, name, context));
-    const gone = Math.max(stored.floor, ...marks.map((mark) => mark.gone));
-    const stale = Math.max(0, ...marks.map((mark) => mark.stale));
+    const revalidations = names.map((name) => revalidationOf(stored, name, context));
+    const gone = Math.max(stored.floor, ...revalidations.map((revalidation) => revalidation.gone));
+    const stale = Math.max(0, ...revalidations.map((revalidation) => revalidation.stale));
     const floorTime = timeOf(stored.floor, stored.floorTime);
-    const goneTime = Math.max(floorTime, ...marks.map((it) => timeOf(it.gone, it.goneTime)));
-    const staleTime = Math.max(0, ...marks.map((it) => timeOf(it.stale, it.staleTime)));
+    const goneTime = Math.max(
+      floorTime,
+      ...revalidations.map((it) => timeOf(it.gone, it.goneTime)),
+    );
+    const staleTime = Math.max(0, ...revalidations.map((it) => timeOf(it.stale, it.staleTime)));
     return [{ type: "standing", last: stored.last, gone, stale, goneTime, staleTime }, 1];
   },
 };
 
-function putOf(command: NextCacheCommand): Put<NextCacheEntry | Marks> | undefined {
+function putOf(command: NextCacheCommand): Put<NextCacheEntry | Revalidations> | undefined {
   if (command?.type !== "set" || typeof command.lifetime !== "number") return undefined;
   return { value: command.entry, ifAbsent: false, ttl: command.lifetime };
 }
@@ -122,43 +125,47 @@ export function timeOf(version: number, time: number | undefined): number {
  * Starts numbering at the current time, above any version that a computation in progress got from a
  * removed keyspace of the same name.
  */
-function newMarks(now: number): Marks {
+function newRevalidations(now: number): Revalidations {
   return { type: "marks", last: now, floor: 0, tags: new Map() };
 }
 
-/** Reads the clock only if the mark depends on it, because a follower cannot answer then. */
-function markOf({ tags }: Marks, name: string, clock: Pick<CommandContext, "now">): Mark {
-  const mark = tags.get(name) ?? NO_MARK;
-  const isGone = Number.isFinite(mark.goesAt) && mark.goesAt <= clock.now;
-  return isGone ? expiredMark(mark.stale, mark.staleTime) : mark;
+/** Reads the clock only if the result depends on it, because a follower cannot answer then. */
+function revalidationOf(
+  { tags }: Revalidations,
+  name: string,
+  clock: Pick<CommandContext, "now">,
+): Revalidation {
+  const revalidation = tags.get(name) ?? NO_REVALIDATION;
+  const isGone = Number.isFinite(revalidation.goesAt) && revalidation.goesAt <= clock.now;
+  return isGone ? expiredAt(revalidation.stale, revalidation.staleTime) : revalidation;
 }
 
-function expiredMark(version: number, time: number | undefined): Mark {
-  return { ...NO_MARK, gone: version, stale: version, goneTime: time, staleTime: time };
+function expiredAt(version: number, time: number | undefined): Revalidation {
+  return { ...NO_REVALIDATION, gone: version, stale: version, goneTime: time, staleTime: time };
 }
 
-function addMark(
-  marks: Marks,
+function revalidate(
+  revalidations: Revalidations,
   names: readonly string[],
   after: number | undefined,
   now: number,
 ): void {
-  const { tags } = marks;
-  const last = ++marks.last;
+  const { tags } = revalidations;
+  const last = ++revalidations.last;
   for (const name of names) {
-    const mark = markOf(marks, name, { now });
-    const goesAt = Math.min(mark.goesAt, now + (after ?? 0));
-    const later = { ...mark, stale: last, staleTime: now, goesAt };
+    const revalidation = revalidationOf(revalidations, name, { now });
+    const goesAt = Math.min(revalidation.goesAt, now + (after ?? 0));
+    const later = { ...revalidation, stale: last, staleTime: now, goesAt };
     // Reinsert to keep the map in revalidation order.
     tags.delete(name);
-    tags.set(name, after === undefined ? expiredMark(last, now) : later);
+    tags.set(name, after === undefined ? expiredAt(last, now) : later);
   }
   // Iterate over keys only: every object that a command reads is rewritten.
   for (const name of tags.keys()) {
     if (tags.size <= TAGS_MAX) break;
-    const { stale, staleTime = now } = markOf(marks, name, { now });
-    marks.floor = Math.max(marks.floor, stale);
-    marks.floorTime = Math.max(marks.floorTime ?? 0, staleTime);
+    const { stale, staleTime = now } = revalidationOf(revalidations, name, { now });
+    revalidations.floor = Math.max(revalidations.floor, stale);
+    revalidations.floorTime = Math.max(revalidations.floorTime ?? 0, staleTime);
     tags.delete(name);
   }
 }

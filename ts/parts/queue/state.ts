@@ -76,7 +76,7 @@ export interface RecalledEdit {
 }
 
 /** The latest drain, which also covers prefetched jobs. */
-export interface DrainMark {
+export interface LatestDrain {
   /** It removes the jobs below this number that return from a lease up to this token. */
   before: number;
   token: number;
@@ -207,7 +207,7 @@ export interface QueueState {
   recalledEdits?: RecalledEdit[];
   /** The milliseconds that a recall waits for each lease of a worker on a slow link. */
   slowLeases?: (readonly [token: number, startsWithin: number])[];
-  drained?: DrainMark;
+  drained?: LatestDrain;
   /** How many ids of completed jobs have been removed. */
   freedIds?: number;
   limiter?: Limiter | undefined;

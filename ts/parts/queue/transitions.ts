@@ -189,8 +189,8 @@ function dequeue(state: QueueState): number | undefined {
   const hasFifoJob = state.head < end;
   const heapTop = heapPeek(state, "ready");
   if (heapTop !== undefined) {
-    const rival = hasFifoJob ? heapItem(PRIORITY_MAX, state.head) : barrier;
-    if (rival === null || heapTop < rival) {
+    const bound = hasFifoJob ? heapItem(PRIORITY_MAX, state.head) : barrier;
+    if (bound === null || heapTop < bound) {
       heapRemove(state, "ready");
       return jobOf(heapTop);
     }

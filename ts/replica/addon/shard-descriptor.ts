@@ -3,9 +3,9 @@
  * No encoded value starts with the same byte.
  */
 
-const MARK = 1;
-/** Marks an ephemeral shard, which is not persisted. */
-const EPHEMERAL_MARK = 2;
+const TAG = 1;
+/** The tag of an ephemeral shard, which is not persisted. */
+const EPHEMERAL_TAG = 2;
 const HEADER_BYTES = 11;
 
 /** The settings that the engine needs to create a native shard. */
@@ -22,17 +22,17 @@ export interface NativeShardSettings {
 export function encodeShardPrefix(settings: NativeShardSettings): Uint8Array {
   const { keyspace, start, end, passes } = settings;
   const name = Buffer.from(keyspace);
-  const mark = Buffer.alloc(HEADER_BYTES + name.length);
-  mark[0] = passes ? EPHEMERAL_MARK : MARK;
-  mark.writeUInt32LE(start, 1);
-  mark.writeUInt32LE(end, 5);
-  mark.writeUInt16LE(name.length, 9);
-  name.copy(mark, HEADER_BYTES);
-  return mark;
+  const prefix = Buffer.alloc(HEADER_BYTES + name.length);
+  prefix[0] = passes ? EPHEMERAL_TAG : TAG;
+  prefix.writeUInt32LE(start, 1);
+  prefix.writeUInt32LE(end, 5);
+  prefix.writeUInt16LE(name.length, 9);
+  name.copy(prefix, HEADER_BYTES);
+  return prefix;
 }
 
 /** Returns the length of a descriptor's prefix, or 0 if the group is not a native shard. */
 export function shardPrefixLength(descriptor: Uint8Array): number {
-  if (descriptor[0] !== MARK && descriptor[0] !== EPHEMERAL_MARK) return 0;
+  if (descriptor[0] !== TAG && descriptor[0] !== EPHEMERAL_TAG) return 0;
   return HEADER_BYTES + (descriptor[9] as number) + 256 * (descriptor[10] as number);
 }

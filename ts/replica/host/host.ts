@@ -21,9 +21,9 @@ import { ForwardedResults, settleResults, WaitingTickets } from "./forwarded-res
 import { Leases } from "./leases.ts";
 import type { HostListener } from "./listener.ts";
 import { CommandLogQuarantine, NativeQuarantine, type QuarantineContext } from "./quarantine.ts";
+import { RaftSnapshots } from "./raft-snapshots.ts";
 import { ReadIndexRounds } from "./read-index.ts";
 import { Replica, type SelfIdentity } from "./replica.ts";
-import { Snapshots } from "./snapshots.ts";
 import { type Rebuildable, UnboundReplicas } from "./unbound.ts";
 
 /** Time that a closing node waits for its logs while no command completes. */
@@ -58,7 +58,7 @@ export class Host {
   private readonly listener: HostListener;
   private readonly self: SelfIdentity;
   private readonly leases: Leases;
-  private readonly snapshots: Snapshots;
+  private readonly snapshots: RaftSnapshots;
   private readonly readIndex: ReadIndexRounds;
   private readonly waitingTickets = new WaitingTickets();
   /** Handles result requests for groups without a usable replica, by asking senders to retry. */
@@ -78,7 +78,7 @@ export class Host {
     this.listener = listener;
     this.unbound = new UnboundReplicas(engine);
     this.leases = new Leases(engine);
-    this.snapshots = new Snapshots(engine, listener);
+    this.snapshots = new RaftSnapshots(engine, listener);
     this.readIndex = new ReadIndexRounds(engine);
     this.fallbackResults = new ForwardedResults(engine, new Sessions(), this.waitingTickets);
     this.checks = new ConsistencyChecks(self.node, (replica, difference) => {

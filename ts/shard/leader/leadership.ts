@@ -243,7 +243,7 @@ export class Leadership {
       hasIntentBefore: (epoch) => this.transactions.hasIntentBefore(epoch),
       isPaused: () => this.transactions.isInBackupCut,
       window: () => transactionPeers.checkWindow(shard.keyspace),
-      probe: (writer, gains) => transactionPeers.probe(writer, gains),
+      probe: (writer, insertions) => transactionPeers.probe(writer, insertions),
     });
   }
 

@@ -54,8 +54,8 @@ export class ShardClock {
   }
 
   /**
-   * Adopts the group's time on election. With `hasUnanswered`, a proposal from an earlier term may
-   * still be committed in this one, so the clock must not fall below that proposal's time.
+   * Adopts the group's time on election. With `hasUnanswered`, a proposal from an earlier Raft term
+   * may still be committed in this one, so the clock must not fall below that proposal's time.
    */
   lead(hasUnanswered: boolean): void {
     const { engine, group, time } = this.context;

@@ -10,7 +10,7 @@ import type {
   ResolveRequest,
   TransactionReply,
 } from "../protocol/transaction-messages.ts";
-import type { Finding, Gain } from "../protocol/unique-terms.ts";
+import type { Finding, TermInsertion } from "../protocol/unique-terms.ts";
 import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { CheckWindow } from "./unique/check-window.ts";
@@ -31,7 +31,7 @@ export interface TransactionPeers {
     request: ResolveRequest | RecoverRequest,
   ): Promise<TransactionReply>;
   /** Asks all shards of their keyspaces about unique terms. Never rejects. */
-  probe(writer: string, gains: readonly Gain[]): Promise<Finding[]>;
+  probe(writer: string, insertions: readonly TermInsertion[]): Promise<Finding[]>;
   checkWindow(keyspace: string): CheckWindow;
   readonly metrics: { recoveries: number };
   readonly loadedValues: LoadedValues;

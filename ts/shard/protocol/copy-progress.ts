@@ -1,10 +1,10 @@
 /** Tracks the progress of a range copy. */
 
 /** Bounds the number of marks: each must save at least this fraction of a pass's changes. */
-const MARK_SAVING_MIN = 1 / 16;
+const WATERMARK_SAVING_MIN = 1 / 16;
 
 /** Keys from `hash` to the next mark were copied at this change count or later. */
-type Mark = readonly [hash: number, changes: number];
+type Watermark = readonly [hash: number, changes: number];
 
 /**
  * A copy cycles through the range's hashes repeatedly. This records the change count at which each
@@ -15,7 +15,7 @@ export interface CopyProgress {
   /** The hash to continue from: the start of the least recently copied segment. */
   readonly cursor: number;
   /** Sorted by hash, starting at 0. */
-  readonly marks: readonly Mark[];
+  readonly marks: readonly Watermark[];
   /** The shard's number of changes at the last read. */
   readonly changes: number;
 }
@@ -38,7 +38,7 @@ export function advanceProgress(
 ): CopyProgress {
   const marks = progress.marks.filter(([hash]) => hash < progress.cursor);
   const [first, last] = [marks[0], marks.at(-1)];
-  if (!first || !last || changes - last[1] > (changes - first[1]) * MARK_SAVING_MIN) {
+  if (!first || !last || changes - last[1] > (changes - first[1]) * WATERMARK_SAVING_MIN) {
     marks.push([progress.cursor, changes]);
   }
   if (next > 0) {

@@ -4,7 +4,13 @@
  */
 import type { Key } from "../../base/codec/key.ts";
 import type { PackedAnswer } from "../../replica/machine/result.ts";
-import type { Duplicate, Gain, ProbeReply, ProbeRequest, TermChange } from "./unique-terms.ts";
+import type {
+  Duplicate,
+  ProbeReply,
+  ProbeRequest,
+  TermChange,
+  TermInsertion,
+} from "./unique-terms.ts";
 
 /** Identifies an attempt as a request of its coordinator's session. */
 export type AttemptId = readonly [node: number, incarnation: number, request: number];
@@ -43,7 +49,7 @@ export type MemberPlan = readonly [
 /** What participants do to unique indexes. The coordinator relays it to the home shard. */
 export interface RelayedTerms {
   /** The terms that they have marked. */
-  readonly gains?: readonly Gain[];
+  readonly gains?: readonly TermInsertion[];
   /** Only for requests with `duplicates`. */
   readonly termChanges?: readonly TermChange[];
 }
@@ -174,7 +180,7 @@ export type TransactionReply =
       /** The log index of a prepare. */
       readonly position?: number;
       /** The unique terms that a prepare has marked, and that the home shard must check. */
-      readonly gains?: readonly Gain[];
+      readonly gains?: readonly TermInsertion[];
       readonly termChanges?: readonly TermChange[];
       /** To `recover`: the intents that commit. Absent if the attempt has aborted. */
       readonly participants?: readonly Participant[];

@@ -11,7 +11,7 @@ import { describeOwner } from "../module/describe-key.ts";
 export type UniqueTerm = string;
 
 /** A term that a write gives to a key. */
-export interface Gain {
+export interface TermInsertion {
   readonly keyspace: string;
   /** The name of the index. */
   readonly index: string;
@@ -21,28 +21,28 @@ export interface Gain {
 }
 
 /** A key's terms before and after one transaction of a batch. */
-export interface TermChange extends Pick<Gain, "keyspace" | "key"> {
+export interface TermChange extends Pick<TermInsertion, "keyspace" | "key"> {
   /** The transaction's index in its batch. */
   readonly place: number;
   readonly before: readonly UniqueTerm[];
-  readonly after: readonly Gain[];
+  readonly after: readonly TermInsertion[];
 }
 
 /** A transaction of a batch, and a term that it would duplicate. */
-export type Duplicate = readonly [place: number, gain: Gain];
+export type Duplicate = readonly [place: number, insertion: TermInsertion];
 
-/** Asks a shard whether any of its keys has, or is about to have, the terms of a writer's gains. */
+/** Asks a shard whether a key has, or is about to have, the terms that a writer inserts. */
 export interface ProbeRequest {
   readonly type: "probe";
   /** The hashes to answer for. The shard must own the first. */
   readonly start: number;
   readonly end: number;
   readonly writer: string;
-  readonly gains: readonly Gain[];
+  readonly gains: readonly TermInsertion[];
 }
 
 /**
- * What a probe found for one gain. Of several shards' findings, the highest counts.
+ * What a probe found for one term. Of several shards' findings, the highest counts.
  * - `unreachable`: a shard did not answer, or its index is incomplete.
  * - `contended`: another write in flight decides.
  */
@@ -76,19 +76,19 @@ const VIOLATION = /^the unique index ([\w-]+) refuses /;
 const UNCHECKED = /^a write could not be checked in time against (?:the unique index ([\w-]+))?/;
 
 /** The refusal for a term that another key has. It omits the term, since it may be logged. */
-export function uniqueViolation({ index, keyspace, key }: Gain): Refusal {
+export function uniqueViolation({ index, keyspace, key }: TermInsertion): Refusal {
   const message =
     `the unique index ${index} refuses a write to ${describeOwner(keyspace, key)}, because another ` +
     "key has the same values in the index's fields. Use other values, or change that key first";
   return new Refusal("COMMAND_FAILED", message);
 }
 
-/** The refusal for a check that did not finish. Without a gain, the leader lacked the definitions. */
-export function uniqueUnchecked(gain: Gain | undefined): Refusal {
+/** The refusal for a check that did not finish. Without a term, the leader lacked the indexes. */
+export function uniqueUnchecked(insertion: TermInsertion | undefined): Refusal {
   const obstacle =
-    gain === undefined
+    insertion === undefined
       ? "the keyspace's latest indexes, which the shard's leader has yet to learn of"
-      : `the unique index ${gain.index}, which needs an answer from every shard of the keyspace`;
+      : `the unique index ${insertion.index}, which needs an answer from every shard of the keyspace`;
   const message = `a write could not be checked in time against ${obstacle}. Check \`npx raft-kv status\` and try again`;
   return new Refusal("COMMAND_FAILED", message);
 }

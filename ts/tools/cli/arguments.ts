@@ -30,7 +30,7 @@ export function commonOptionsOf({ isStandalone }: CliCommand): Readonly<Record<s
 /** No option begins with a digit. */
 const NEGATIVE_NUMBER = /^-\d/;
 /** Prefixed to negative numbers so that `parseArgs` sees no option. Cannot occur in argv. */
-const MARK = "\0";
+const ESCAPE = "\0";
 
 const SHORT: Readonly<Record<string, string>> = { help: "h", yes: "y" };
 
@@ -50,7 +50,7 @@ export function readArguments(command: CliCommand, words: readonly string[]): Pa
       return [name, short === undefined ? { type, multiple } : { type, multiple, short }];
     }),
   );
-  const args = words.map((word) => (NEGATIVE_NUMBER.test(word) ? MARK + word : word));
+  const args = words.map((word) => (NEGATIVE_NUMBER.test(word) ? ESCAPE + word : word));
   let read: ReturnType<typeof parseArgs>;
   try {
     read = parseArgs({ args, options, allowPositionals: true, strict: true, tokens: true });
@@ -87,7 +87,7 @@ function checkEncoding(words: readonly string[]): void {
 }
 
 function unmarked<T>(word: T): T | string {
-  return typeof word === "string" && word.startsWith(MARK) ? word.slice(MARK.length) : word;
+  return typeof word === "string" && word.startsWith(ESCAPE) ? word.slice(ESCAPE.length) : word;
 }
 
 /** Resolves the admin server's address and the credentials. @throws UsageError */

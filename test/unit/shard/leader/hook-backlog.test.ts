@@ -3,7 +3,10 @@ import { expect, it, vi } from "vitest";
 import { objectsDecoded } from "../../../../ts/base/codec/decoder.ts";
 import { HOOK_SLICE_MS } from "../../../../ts/base/flow/scheduler.ts";
 import type { LeaderHook, ValuePerKey } from "../../../../ts/index.ts";
-import { DeliveryMark, HookEventPage } from "../../../../ts/shard/leader/hooks/pending-events.ts";
+import {
+  DeliveryWatermark,
+  HookEventPage,
+} from "../../../../ts/shard/leader/hooks/pending-events.ts";
 import {
   HOOK_BACKLOG_MAX,
   HOOK_EVENTS_READ_MAX,
@@ -120,7 +123,7 @@ it("a new leader decodes a large Map once for all redelivered events", async () 
   await former.kv.command("scores", 0, 0);
   // On a slow machine the commands span several entries, each of which would mark the earlier
   // events as delivered.
-  using _ = vi.spyOn(DeliveryMark.prototype, "markDelivered").mockReturnValue();
+  using _ = vi.spyOn(DeliveryWatermark.prototype, "markDelivered").mockReturnValue();
   await times(COMMANDS, (at) => former.kv.command("scores", 0, at + 1));
   const decoded = objectsDecoded();
   await cluster.kill(former);

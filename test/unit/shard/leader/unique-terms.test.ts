@@ -1,4 +1,4 @@
-/** The guards against lost marks, whose windows are too short for the simulation to hit. */
+/** The guards against lost reservations, whose windows are too short for the simulation to hit. */
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { keyIdentity } from "../../../../ts/base/codec/key.ts";
@@ -8,7 +8,7 @@ import {
   CheckedBatches,
   type Verdict,
 } from "../../../../ts/shard/leader/unique/checked-batches.ts";
-import { NO_LOSSES } from "../../../../ts/shard/leader/unique/term-marks.ts";
+import { NO_LOSSES } from "../../../../ts/shard/leader/unique/term-reservations.ts";
 import {
   UniqueTerms,
   type UniqueTermsContext,
@@ -35,11 +35,12 @@ function leaderWith(overrides: Partial<UniqueTermsContext> = {}) {
     ...overrides,
   });
   unique.setIndexes({ version: 2, indexes: [EMAIL] });
-  const gainsOf = (key: string, hash: number) =>
-    unique.gainsOf({ key, hash }, [], unique.termsOf(VALUE));
-  const ask = async (writer = "m", gains = gainsOf("remote", END)) =>
-    (await unique.answer({ type: "probe", start: 0, end: END, writer, gains }))?.findings[0];
-  return { unique, gainsOf, ask };
+  const insertionsOf = (key: string, hash: number) =>
+    unique.insertionsOf({ key, hash }, [], unique.termsOf(VALUE));
+  const ask = async (writer = "m", insertions = insertionsOf("remote", END)) =>
+    (await unique.answer({ type: "probe", start: 0, end: END, writer, gains: insertions }))
+      ?.findings[0];
+  return { unique, insertionsOf, ask };
 }
 
 /** Starts the check of a batch that has set `VALUE`. */
@@ -68,21 +69,21 @@ test("no term is free beside an intent of an earlier epoch", async () => {
   expect(await leaderWith({ hasIntentBefore: () => true }).ask()).toBe(FINDING.contended);
 });
 
-test("a writer whose mark is lost is not told that its term is free", async () => {
-  const { unique, gainsOf, ask } = leaderWith();
-  const gains = gainsOf("ada", 0);
-  unique.mark("m", gains, NO_LOSSES);
-  expect(await ask("m", gains)).toBe(FINDING.free);
+test("a writer whose reservation is lost is not told that its term is free", async () => {
+  const { unique, insertionsOf, ask } = leaderWith();
+  const insertions = insertionsOf("ada", 0);
+  unique.reserve("m", insertions, NO_LOSSES);
+  expect(await ask("m", insertions)).toBe(FINDING.free);
   unique.beginEpoch();
-  expect(await ask("m", gains)).toBe(FINDING.contended);
+  expect(await ask("m", insertions)).toBe(FINDING.contended);
 });
 
-test("a probe waits only for a mark of lower rank", async () => {
-  const { unique, gainsOf, ask } = leaderWith();
-  const marks = unique.mark("m", gainsOf("ada", 0), NO_LOSSES);
+test("a probe waits only for a reservation of lower priority", async () => {
+  const { unique, insertionsOf, ask } = leaderWith();
+  const reservation = unique.reserve("m", insertionsOf("ada", 0), NO_LOSSES);
   expect(await ask("a")).toBe(FINDING.contended);
   const higher = ask("z");
-  marks.release();
+  reservation.release();
   expect(await higher).toBe(FINDING.free);
 });
 

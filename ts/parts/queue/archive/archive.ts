@@ -15,7 +15,7 @@ import {
   idKey,
   idsOf,
   RESTORE_KEY,
-  type RestoreMark,
+  type RestoreStatus,
   type SegmentKey,
   type Write,
   writesOf,
@@ -270,10 +270,10 @@ export class Archive {
 
   private async checkRestore(): Promise<void> {
     const { connection } = this;
-    const mark = await connection.query<RestoreMark>("value", RESTORE_KEY);
-    if (mark === undefined) return;
-    if (mark.restoredAt > 0) return recoverFromRestore(connection, mark);
-    if (mark.age < WARN_INTERVAL_MS || performance.now() < this.silentUntil) return;
+    const restore = await connection.query<RestoreStatus>("value", RESTORE_KEY);
+    if (restore === undefined) return;
+    if (restore.restoredAt > 0) return recoverFromRestore(connection, restore);
+    if (restore.age < WARN_INTERVAL_MS || performance.now() < this.silentUntil) return;
     this.silentUntil = performance.now() + WARN_INTERVAL_MS;
     const message = `The queue ${connection.keyspace.name} delivers no archived jobs until its restore has finished. ${RESTORE_ADVICE}`;
     process.emitWarning(message, "RaftKV");

@@ -81,7 +81,7 @@ export interface Summary {
 }
 
 /** The state of `RESTORE_KEY`. */
-export interface RestoreMark {
+export interface RestoreStatus {
   readonly restoredAt: number;
   /** The milliseconds since the key was set. */
   readonly age: number;
@@ -176,7 +176,7 @@ export function sideCommand(
 export function sideQuery(value: SideValue, query: unknown, now: number): unknown {
   if (query !== "value" && query !== "summary") throw unknownRequest("query", '"value"');
   if (typeof value === "number")
-    return { restoredAt: value, age: now - Math.abs(value) } as RestoreMark;
+    return { restoredAt: value, age: now - Math.abs(value) } as RestoreStatus;
   if (query === "value") return value;
   const { version, segment, place } = value as Archived & InboxJob;
   return { version, jobs: segment?.records.length ?? 0, ...(place && { place }) } satisfies Summary;

@@ -15,7 +15,7 @@ import {
   HEAD_KEY,
   type QueueKey,
   RESTORE_KEY,
-  type RestoreMark,
+  type RestoreStatus,
   type SegmentKey,
   type Summary,
   type Write,
@@ -25,12 +25,12 @@ import { MOVE_KEYS_MAX, type Move, nextVersion } from "./moves.ts";
 /** Recovers from a restore that has finished. */
 export async function recoverFromRestore(
   connection: QueueConnection,
-  mark: RestoreMark,
+  restore: RestoreStatus,
 ): Promise<void> {
   const version = (await connection.view({ view: "archive" }))?.version;
   if (typeof version !== "number") return;
   // Fails once another process has finished the recovery, or the restore continues.
-  const guard: Write = [RESTORE_KEY, { type: "expect", restoredAt: mark.restoredAt }];
+  const guard: Write = [RESTORE_KEY, { type: "expect", restoredAt: restore.restoredAt }];
   const census = new Census();
   let stale: Write[] = [];
   for (const table of ["waiting", "delayed", "dead", "completed", "id"]) {

@@ -173,7 +173,7 @@ function readValueAndSize(r: Reader, skips: boolean): [value: unknown, size: num
 }
 
 /** Tracks the log index up to which hook events are delivered, and replicates it promptly. */
-export class DeliveryMark implements DeliveryProgress {
+export class DeliveryWatermark implements DeliveryProgress {
   deliveredUpTo = 0;
   private isWritten = true;
   private timer: NodeJS.Timeout | undefined;

@@ -93,7 +93,7 @@ export interface ReadShard extends HostedShard, ListedShard {
   readonly heap: Pick<CacheEvictor, "calls">;
   readonly subscriptions: Subscriptions;
   readonly transactions: { readonly locks: LockedKeys };
-  readonly unique: Pick<UniqueTerms, "marks" | "obstacles">;
+  readonly unique: Pick<UniqueTerms, "reservations" | "obstacles">;
   /** Whether the engine has closed the group. Lookups then miss, even before the runtime knows. */
   readonly isClosed: boolean;
   /** The shard's time as far as it is known here, in milliseconds since 1970. */
@@ -264,7 +264,7 @@ function withQuietTime(
 ): (ListReply & QuietTime) | IndexedReply | Refusal {
   if (index === undefined || reply instanceof Refusal || reply.type !== "list") return reply;
   if (reply.entries.length > 0) return reply;
-  return { ...reply, quietMs: unique.marks.recentLosses.quietMs(uniqueTerm(index, lower)) };
+  return { ...reply, quietMs: unique.reservations.recentLosses.quietMs(uniqueTerm(index, lower)) };
 }
 
 /** Waits for renewals to be committed or refused. Returns `false` if their outcome is unknown. */

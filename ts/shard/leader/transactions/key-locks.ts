@@ -1,7 +1,7 @@
 /** The keys that transactions hold on a shard's leader, and the reads that wait for them. */
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { Call } from "../../commands/calls.ts";
-import type { Marks } from "../unique/term-marks.ts";
+import type { TermReservation } from "../unique/term-reservations.ts";
 import { KeyClaim } from "../write/key-claim.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
 
@@ -27,8 +27,8 @@ export class KeyHold {
   readonly granted = new Set<CachedKey>();
   /** Whether it gave up, because its values would take too much memory. */
   isTooHeavy = false;
-  /** The unique terms that its staged changes gain. */
-  marks: Marks | null = null;
+  /** The unique terms that its staged changes insert. */
+  reservation: TermReservation | null = null;
 
   /** `onSettled` reports that the hold is complete or too heavy. `fits` weighs each loaded value. */
   constructor(
@@ -93,8 +93,8 @@ export class KeyLocks {
   }
 
   /** Withdraws a hold's claims and frees its keys. `onUnlocked` runs before any waiting read. */
-  release({ claims, granted, marks }: KeyHold, onUnlocked?: (key: CachedKey) => void): void {
-    marks?.release();
+  release({ claims, granted, reservation }: KeyHold, onUnlocked?: (key: CachedKey) => void): void {
+    reservation?.release();
     for (const claim of claims) {
       claim.isCancelled = true;
       const key = claim.key as CachedKey;

@@ -47,7 +47,7 @@ import { type Pause, type PauseKind, Pauses } from "./pauses.ts";
 import { attemptOf, PendingRequest, replyTo, sizeOf, tooHeavy } from "./pending-request.ts";
 import { Reservations } from "./reservations.ts";
 import type { StagedKey } from "./staged-key.ts";
-import { checkTerms, markTerms } from "./staged-terms.ts";
+import { checkTerms, reserveTerms } from "./staged-terms.ts";
 
 /** How often a shard with unfinished transactions checks their deadlines. */
 const CHECK_INTERVAL_MS = 100;
@@ -489,8 +489,8 @@ export class ShardTransactions {
   }
 
   /**
-   * Marks the unique terms that the request's keys gain, and logs it. The home shard first checks the
-   * terms of all shards, because only then is it known which terms the other keys give up.
+   * Reserves the unique terms that the request inserts, and logs it. The home shard first checks
+   * the terms of all shards, because only then is it known which terms the other keys give up.
    */
   private stage(
     pending: PendingRequest,
@@ -500,7 +500,7 @@ export class ShardTransactions {
     const { unique } = this.context;
     const writer = attemptName(attemptOf(pending.caller, request.request));
     pending.isStaged = true;
-    const own = markTerms(unique, writer, pending.hold as KeyHold, evaluation, request);
+    const own = reserveTerms(unique, writer, pending.hold as KeyHold, evaluation, request);
     if (request.type === "prepare") this.prepare(pending, request, evaluation, own);
     else {
       const check = checkTerms(unique, writer, own, request, evaluation);
@@ -627,7 +627,8 @@ export class ShardTransactions {
       const isOwner = verdict.verdict !== "notOwner";
       const intent = isOwner ? this.intents.take(attempt, position) : undefined;
       const { unique } = this.context;
-      if (intent !== undefined && intent.epoch !== unique.epoch) unique.marks.recentLosses.addAll();
+      if (intent !== undefined && intent.epoch !== unique.epoch)
+        unique.reservations.recentLosses.addAll();
       if (intent !== undefined && verdict.verdict === "applied" && isCommitted)
         this.installed(intent.hold, intent.staged, verdict.since, index);
       // Otherwise an abandoned entry may have installed it.
@@ -734,7 +735,7 @@ export class ShardTransactions {
   private isDrained(kind: PauseKind): boolean {
     const requests = [...this.pending].map(({ request }) => request.type);
     if (!this.intents.isEmpty || requests.includes("prepare")) return false;
-    if (kind === "backup") return this.context.unique.marks.isEmpty;
+    if (kind === "backup") return this.context.unique.reservations.isEmpty;
     // Refusals are logged all the while, but leave nothing behind.
     const holdsKeys = [...this.pending].some(({ hold }) => hold !== null);
     return this.records.isEmpty && !holdsKeys && !this.pauses.has("backup");

@@ -10,7 +10,7 @@ import {
 } from "../../protocol/transaction-messages.ts";
 import {
   FINDING,
-  type Gain,
+  type TermInsertion,
   type UniqueTerm,
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
@@ -25,13 +25,13 @@ const CHECK_MS_MAX = 1_000;
 const NO_TERMS: RelayedTerms = {};
 
 /**
- * Marks the terms that the staged keys gain until `hold` is released, and returns them.
+ * Reserves the terms that the staged keys insert until `hold` is released, and returns them.
  *
  * Only a transaction's final state must be unique, but a shared request has a state after each of its
  * transactions. With `duplicates`, the home shard follows the changed keys through these states, so
  * probes skip them. Otherwise every term that a key has had must be free, and none counts as given up.
  */
-export function markTerms(
+export function reserveTerms(
   unique: UniqueTerms,
   writer: string,
   hold: KeyHold,
@@ -40,7 +40,7 @@ export function markTerms(
 ): RelayedTerms {
   if (!unique.isAny) return NO_TERMS;
   const losses = new Map<KeyIdentity, readonly UniqueTerm[]>();
-  const gains = keys.flatMap((key) => {
+  const insertions = keys.flatMap((key) => {
     if (key.terms === null) return [];
     const { committed, staged, passed } = key.terms;
     const changes = termChanges.get(key);
@@ -49,16 +49,17 @@ export function markTerms(
     const earlier = duplicates
       ? (changes ?? []).flatMap(({ after }) => after.map(({ term }) => term))
       : passed;
-    return unique.gainsOf(
+    return unique.insertionsOf(
       key.cached,
       committed,
       isShared ? new Set([...earlier, ...staged]) : staged,
     );
   });
-  hold.marks = unique.mark(writer, gains, losses);
-  hold.marks.isOrdered = duplicates !== undefined;
-  if (termChanges.size > 0) return { gains, termChanges: [...termChanges.values()].flat() };
-  return gains.length > 0 ? { gains } : NO_TERMS;
+  hold.reservation = unique.reserve(writer, insertions, losses);
+  hold.reservation.isOrdered = duplicates !== undefined;
+  if (termChanges.size > 0)
+    return { gains: insertions, termChanges: [...termChanges.values()].flat() };
+  return insertions.length > 0 ? { gains: insertions } : NO_TERMS;
 }
 
 /**
@@ -74,8 +75,8 @@ export function checkTerms(
 ): Promise<TransactionReply | null> | null {
   const { duplicates: expected } = request;
   if (own === NO_TERMS && request.gains === undefined && !expected?.length) return null;
-  const gains = [...(own.gains ?? []), ...(request.gains ?? [])];
-  const judge = (taken: readonly Gain[]): TransactionReply | undefined => {
+  const insertions = [...(own.gains ?? []), ...(request.gains ?? [])];
+  const judge = (taken: readonly TermInsertion[]): TransactionReply | undefined => {
     if (expected === undefined)
       return taken[0] && { type: "failed", answer: packAnswer(uniqueViolation(taken[0])) };
     const changes = [...(own.termChanges ?? []), ...(request.termChanges ?? [])];
@@ -83,19 +84,19 @@ export function checkTerms(
     if (duplicates.map(([place]) => place).join() === expected.join()) return undefined;
     return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals(), duplicates };
   };
-  return failureOfGains(unique, writer, gains, judge);
+  return failureOfInsertions(unique, writer, insertions, judge);
 }
 
 /** `judge` returns the failure that the taken terms cause, if any. */
-async function failureOfGains(
+async function failureOfInsertions(
   unique: Pick<UniqueTerms, "probe">,
   writer: string,
-  gains: readonly Gain[],
-  judge: (taken: readonly Gain[]) => TransactionReply | undefined,
+  insertions: readonly TermInsertion[],
+  judge: (taken: readonly TermInsertion[]) => TransactionReply | undefined,
 ): Promise<TransactionReply | null> {
-  const findings = await within(unique.probe(writer, gains), CHECK_MS_MAX, undefined);
+  const findings = await within(unique.probe(writer, insertions), CHECK_MS_MAX, undefined);
   if (findings === ENDED) return retryFor("moved");
-  const failure = judge(gains.filter((_, at) => findings[at] === FINDING.taken));
+  const failure = judge(insertions.filter((_, at) => findings[at] === FINDING.taken));
   if (failure !== undefined) return failure;
   if (findings.includes(FINDING.unreachable)) return retryFor("moved");
   // Unlike `locked`, this reason makes the coordinator back off.

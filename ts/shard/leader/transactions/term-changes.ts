@@ -1,6 +1,11 @@
 /** Follows unique terms through the transactions of a batch, to find those that duplicate one. */
 import { type Key, type KeyIdentity, keyIdentity } from "../../../base/codec/key.ts";
-import type { Duplicate, Gain, TermChange, UniqueTerm } from "../../protocol/unique-terms.ts";
+import type {
+  Duplicate,
+  TermChange,
+  TermInsertion,
+  UniqueTerm,
+} from "../../protocol/unique-terms.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
 import type { Savepoint, StagedKey } from "./staged-key.ts";
 
@@ -9,7 +14,7 @@ import type { Savepoint, StagedKey } from "./staged-key.ts";
  * Keeping an uncommitted term counts, because the transaction that gave it may be refused.
  */
 export function termChangeOf(
-  unique: Pick<UniqueTerms, "gainsOf" | "keyspace">,
+  unique: Pick<UniqueTerms, "insertionsOf" | "keyspace">,
   { cached, terms }: StagedKey,
   { terms: before = [] }: Savepoint,
   place: number,
@@ -19,7 +24,7 @@ export function termChangeOf(
   const isCommitted = (own: readonly UniqueTerm[]) =>
     own.length === committed.length && own.every((term, at) => term === committed[at]);
   if (isCommitted(before) && isCommitted(staged)) return null;
-  const after = unique.gainsOf(cached, [], staged);
+  const after = unique.insertionsOf(cached, [], staged);
   return { place, keyspace: unique.keyspace, key: cached.key as Key, before, after };
 }
 
@@ -53,15 +58,15 @@ class Holdings {
  */
 export function findDuplicates(
   changes: readonly TermChange[],
-  taken: readonly Gain[],
+  taken: readonly TermInsertion[],
 ): Duplicate[] {
   const keyspaces = new Map<string, Holdings>();
-  const holdingsOf = ({ keyspace }: Pick<Gain, "keyspace">): Holdings => {
+  const holdingsOf = ({ keyspace }: Pick<TermInsertion, "keyspace">): Holdings => {
     const holdings = keyspaces.get(keyspace) ?? new Holdings();
     keyspaces.set(keyspace, holdings);
     return holdings;
   };
-  for (const gain of taken) holdingsOf(gain).add(gain.term, 1);
+  for (const insertion of taken) holdingsOf(insertion).add(insertion.term, 1);
   const byPlace = new Map<number, TermChange[]>();
   for (const change of changes.toSorted((a, b) => a.place - b.place)) {
     const own = byPlace.get(change.place) ?? [];
@@ -80,7 +85,7 @@ export function findDuplicates(
       .flatMap(({ change, previous }) =>
         change.after.filter(({ term }) => !previous.includes(term)),
       )
-      .find((gain) => holdingsOf(gain).count(gain.term) > 1);
+      .find((insertion) => holdingsOf(insertion).count(insertion.term) > 1);
     if (duplicate === undefined) continue;
     duplicates.push([place, duplicate]);
     for (const { change, previous } of applied) holdingsOf(change).assign(change.key, previous);

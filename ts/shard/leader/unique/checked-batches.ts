@@ -10,26 +10,26 @@ import { keyLocked } from "../../protocol/refusals.ts";
 import {
   FINDING,
   type Finding,
-  type Gain,
+  type TermInsertion,
   type UniqueTerm,
   uniqueUnchecked,
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
 import { CHECK_MS_MAX, type CheckWindow } from "./check-window.ts";
-import { type Losses, type Marks, NO_LOSSES } from "./term-marks.ts";
+import { type Losses, NO_LOSSES, type TermReservation } from "./term-reservations.ts";
 import type { UniqueTerms } from "./unique-terms.ts";
 
 /** How long a bulk step's check is repeated. The step blocks its shard meanwhile. */
 const BULK_CHECK_MS_MAX = 1_000;
 /**
- * Added to the wait for a round's replies for each gain, since repeating a large probe cannot make it
- * faster. The channel gives up on an unresponsive node by itself.
+ * Added to the wait for a round's replies for each term, since repeating a large probe cannot make
+ * it faster. The channel gives up on an unresponsive node by itself.
  */
-const GAIN_MS = 10;
+const INSERTION_MS = 10;
 /** How often a check gets its time again because shards that failed it have answered other checks. */
 const RENEWALS_MAX = 3;
-/** The gains at which a batch takes no more commands. */
-const BATCH_GAINS_MAX = 256;
+/** The insertions at which a batch takes no more commands. */
+const BATCH_INSERTIONS_MAX = 256;
 const BACKOFF = new Backoff(2, 200);
 
 /** The terms on which a check has failed. */
@@ -59,21 +59,21 @@ export interface CheckedBatchesContext {
   resume(work: () => void): void;
 }
 
-/** A gain, and the key whose batch has it. */
-type KeyGain = readonly [key: CachedKey, gain: Gain];
+/** An insertion, and the key whose batch has it. */
+type KeyInsertion = readonly [key: CachedKey, insertion: TermInsertion];
 
 /** A batch is checked after it has run, because running it again might give it other terms. */
 export class CheckedBatches {
   /** The keys whose checks are in flight. */
   readonly checking: Set<CachedKey> = new Set();
   private readonly context: CheckedBatchesContext;
-  /** The gains of the batches that have not been flushed. */
-  private readonly gains = new Map<CachedKey, Map<UniqueTerm, Gain>>();
+  /** The insertions of the batches that have not been flushed. */
+  private readonly insertions = new Map<CachedKey, Map<UniqueTerm, TermInsertion>>();
   /** The commands that run again after a failed check, with its findings. */
   private readonly blamed = new WeakMap<Call, TermRefusals>();
   private losses = new Map<KeyIdentity, readonly UniqueTerm[]>();
-  /** The marks of the checked batches. A bulk step's are stored under its first key. */
-  private readonly marks = new Map<CachedKey, Marks>();
+  /** The reservations of the checked batches. A bulk step's are stored under its first key. */
+  private readonly reservations = new Map<CachedKey, TermReservation>();
   private writers = 0;
   /** Incremented to abandon the checks in flight. */
   private generation = 0;
@@ -88,12 +88,12 @@ export class CheckedBatches {
   }
 
   /** Whether any unflushed batch needs a check. */
-  get hasGains(): boolean {
-    return this.gains.size > 0;
+  get hasInsertions(): boolean {
+    return this.insertions.size > 0;
   }
 
   needsCheck(key: CachedKey): boolean {
-    return this.gains.size > 0 && this.gains.has(key);
+    return this.insertions.size > 0 && this.insertions.has(key);
   }
 
   /** A value's terms, or `null` without unique indexes. Read them before a command changes it. */
@@ -107,9 +107,11 @@ export class CheckedBatches {
     return this.context.unique.checkRestored(key, value);
   }
 
-  /** Whether a batch has so many gains that its probes should not grow further. */
+  /** Whether a batch has so many insertions that its probes should not grow further. */
   isFull(key: CachedKey): boolean {
-    return this.gains.size > 0 && (this.gains.get(key)?.size ?? 0) >= BATCH_GAINS_MAX;
+    return (
+      this.insertions.size > 0 && (this.insertions.get(key)?.size ?? 0) >= BATCH_INSERTIONS_MAX
+    );
   }
 
   /**
@@ -123,18 +125,18 @@ export class CheckedBatches {
     call?: Call,
   ): Refusal | null {
     const { unique } = this.context;
-    const gains = unique.gainsOf(key, before, unique.termsOf(value));
-    if (gains.length === 0 && !unique.isBehind) return null;
+    const insertions = unique.insertionsOf(key, before, unique.termsOf(value));
+    if (insertions.length === 0 && !unique.isBehind) return null;
     const refusals = call && this.blamed.get(call);
-    const refused = gains.find(({ term }) => refusals?.has(term));
+    const refused = insertions.find(({ term }) => refusals?.has(term));
     if (refused !== undefined) return refusals?.get(refused.term) as Refusal;
-    const known = this.gains.get(key) ?? new Map<UniqueTerm, Gain>();
-    for (const gain of gains) known.set(gain.term, gain);
-    this.gains.set(key, known);
+    const known = this.insertions.get(key) ?? new Map<UniqueTerm, TermInsertion>();
+    for (const insertion of insertions) known.set(insertion.term, insertion);
+    this.insertions.set(key, known);
     return null;
   }
 
-  /** Like `changed`, in a step that takes effect as a whole, so that its keys may trade terms. */
+  /** Like `changed`, in a step that takes effect as a whole, so that its keys may swap terms. */
   replaced(key: CachedKey, before: readonly UniqueTerm[], value: unknown): void {
     const after = this.context.unique.termsOf(value);
     const lost = before.filter((term) => !after.includes(term));
@@ -168,26 +170,26 @@ export class CheckedBatches {
 
   /** Like `check`, for a bulk step. Returns `false` if it needs no check. */
   checkBulk(keys: readonly CachedKey[], then: (verdict: Verdict) => void): boolean {
-    const { losses, hasGains } = this;
+    const { losses, hasInsertions } = this;
     if (losses.size > 0) this.losses = new Map();
-    if (hasGains) this.start(keys, losses, null, then);
-    return hasGains;
+    if (hasInsertions) this.start(keys, losses, null, then);
+    return hasInsertions;
   }
 
-  /** Releases the marks of a batch that has been applied, refused or discarded. */
+  /** Releases the reservation of a batch that has been applied, refused or discarded. */
   ended(key: CachedKey): void {
-    if (this.marks.size === 0) return;
-    this.marks.get(key)?.release();
-    this.marks.delete(key);
+    if (this.reservations.size === 0) return;
+    this.reservations.get(key)?.release();
+    this.reservations.delete(key);
   }
 
   /** Drops all state. A new epoch must follow. */
   clear(): void {
     this.generation++;
     this.checking.clear();
-    this.gains.clear();
+    this.insertions.clear();
     this.losses = new Map();
-    this.marks.clear();
+    this.reservations.clear();
   }
 
   /** A bulk step has no `window`: its shard runs nothing else, so it must not queue. */
@@ -199,14 +201,15 @@ export class CheckedBatches {
   ): void {
     const { generation, context } = this;
     const { epoch } = context.unique;
-    const gains: KeyGain[] = [];
+    const insertions: KeyInsertion[] = [];
     for (const key of keys) {
-      for (const gain of this.gains.get(key)?.values() ?? []) gains.push([key, gain]);
-      this.gains.delete(key);
+      for (const insertion of this.insertions.get(key)?.values() ?? [])
+        insertions.push([key, insertion]);
+      this.insertions.delete(key);
       this.checking.add(key);
       key.state = "sealed";
     }
-    void this.decide(keys[0] as CachedKey, gains, losses, window).then((verdict) => {
+    void this.decide(keys[0] as CachedKey, insertions, losses, window).then((verdict) => {
       if (generation !== this.generation) return;
       context.resume(() => {
         for (const key of keys) this.checking.delete(key);
@@ -216,12 +219,12 @@ export class CheckedBatches {
   }
 
   /**
-   * Among rivals, the one of the highest rank waits for the others, and they release their marks.
-   * One of them therefore commits, and the next round of the others finds the term taken.
+   * Among competing writes, the one of the highest priority waits for the others, which release
+   * their reservations. One therefore commits, and the others then find the term taken.
    */
   private async decide(
     first: CachedKey,
-    gains: readonly KeyGain[],
+    insertions: readonly KeyInsertion[],
     losses: Losses,
     window: CheckWindow | null,
   ): Promise<Verdict> {
@@ -233,18 +236,20 @@ export class CheckedBatches {
     for (let retries = 0; epoch === unique.epoch; retries++) {
       const entering = window?.enter(first.first?.sender) ?? true;
       if (entering !== true) {
-        if (!(await entering)) return timedOut(gains);
+        if (!(await entering)) return timedOut(insertions);
         deadline.skip();
       }
       const outcome =
-        epoch === unique.epoch ? await this.round(first, gains, losses, timeoutMs) : "unanswered";
+        epoch === unique.epoch
+          ? await this.round(first, insertions, losses, timeoutMs)
+          : "unanswered";
       window?.leave(typeof outcome === "object");
       if (epoch !== unique.epoch) break;
       if (typeof outcome === "object") return outcome;
       this.ended(first);
       if (deadline.isOver()) {
         const isMerelySlow = outcome === "unanswered" && window?.isMoving;
-        if (!isMerelySlow || renewals++ === RENEWALS_MAX) return timedOut(gains);
+        if (!isMerelySlow || renewals++ === RENEWALS_MAX) return timedOut(insertions);
         deadline.renew();
       }
       await pause(BACKOFF.delayMs(retries));
@@ -252,61 +257,61 @@ export class CheckedBatches {
     return { type: "void" };
   }
 
-  /** Marks the gains and probes all shards once. Returns the verdict, or why there is none. */
+  /** Reserves the terms and probes all shards once. Returns the verdict, or why there is none. */
   private async round(
     first: CachedKey,
-    gains: readonly KeyGain[],
+    insertions: readonly KeyInsertion[],
     losses: Losses,
     timeoutMs: number,
   ): Promise<Verdict | "contended" | "unanswered"> {
     const { unique, name } = this.context;
-    const own = gains.map(([, gain]) => gain);
+    const own = insertions.map(([, insertion]) => insertion);
     // A late probe of an earlier round must not pass for this round's.
     const writer = `${name}/${++this.writers}`;
-    this.marks.set(first, unique.mark(writer, own, losses));
+    this.reservations.set(first, unique.reserve(writer, own, losses));
     if (unique.isBehind) return "unanswered";
-    const waitMs = timeoutMs + GAIN_MS * own.length;
+    const waitMs = timeoutMs + INSERTION_MS * own.length;
     const findings = await within(unique.probe(writer, own), waitMs, undefined);
     if (findings === ENDED) return "unanswered";
-    const violations = violationsOf(gains, findings);
+    const violations = violationsOf(insertions, findings);
     if (violations === null)
       return findings.includes(FINDING.contended) ? "contended" : "unanswered";
-    const refusals = refusalsOf(own, (gain, at) =>
-      findings[at] === FINDING.taken ? uniqueViolation(gain) : null,
+    const refusals = refusalsOf(own, (insertion, at) =>
+      findings[at] === FINDING.taken ? uniqueViolation(insertion) : null,
     );
     return { type: "checked", violations, refusals };
   }
 }
 
-function timedOut(gains: readonly KeyGain[]): Verdict {
-  const own = gains.map(([, gain]) => gain);
+function timedOut(insertions: readonly KeyInsertion[]): Verdict {
+  const own = insertions.map(([, insertion]) => insertion);
   const refusals = refusalsOf(own, uniqueUnchecked);
   return { type: "timedOut", refusal: uniqueUnchecked(own[0]), refusals };
 }
 
 /** The keys with a taken term, or `null` unless the terms of all other keys are free. */
 function violationsOf(
-  gains: readonly KeyGain[],
+  insertions: readonly KeyInsertion[],
   findings: readonly Finding[],
 ): Map<CachedKey, Refusal> | null {
   const violations = new Map<CachedKey, Refusal>();
-  for (const [at, [key, gain]] of gains.entries())
-    if (findings[at] === FINDING.taken) violations.set(key, uniqueViolation(gain));
-  const isDecided = gains.every(
+  for (const [at, [key, insertion]] of insertions.entries())
+    if (findings[at] === FINDING.taken) violations.set(key, uniqueViolation(insertion));
+  const isDecided = insertions.every(
     ([key], at) => findings[at] === FINDING.free || violations.has(key),
   );
   return isDecided ? violations : null;
 }
 
-/** Collects the refusals of gains by their terms. */
+/** Collects the refusals of insertions by their terms. */
 function refusalsOf(
-  gains: readonly Gain[],
-  refuse: (gain: Gain, at: number) => Refusal | null,
+  insertions: readonly TermInsertion[],
+  refuse: (insertion: TermInsertion, at: number) => Refusal | null,
 ): TermRefusals {
   const refusals = new Map<UniqueTerm, Refusal>();
-  for (const [at, gain] of gains.entries()) {
-    const refusal = refuse(gain, at);
-    if (refusal !== null) refusals.set(gain.term, refusal);
+  for (const [at, insertion] of insertions.entries()) {
+    const refusal = refuse(insertion, at);
+    if (refusal !== null) refusals.set(insertion.term, refusal);
   }
   return refusals;
 }

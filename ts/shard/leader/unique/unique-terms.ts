@@ -10,19 +10,19 @@ import type { HashRange } from "../../protocol/status.ts";
 import {
   FINDING,
   type Finding,
-  type Gain,
   type ProbeReply,
   type ProbeRequest,
   partsOf,
+  type TermInsertion,
   type UniqueTerm,
   uniqueTerm,
 } from "../../protocol/unique-terms.ts";
 import type { CheckWindow } from "./check-window.ts";
 import { Obstacles } from "./obstacles.ts";
-import { type Losses, type Marks, TermMarks } from "./term-marks.ts";
+import { type Losses, type TermReservation, TermReservations } from "./term-reservations.ts";
 
-/** The longest that a probe waits for a rival's marks. It is then repeated. */
-const MARK_WAIT_MS = 250;
+/** The longest that a probe waits for another write's reservation. It is then repeated. */
+const RESERVATION_WAIT_MS = 250;
 
 /** The keys that a shard's index lists under a term, expired ones included. */
 export interface Holders {
@@ -43,27 +43,28 @@ export interface UniqueTermsContext {
   isSettled(key: LookupKey): boolean;
   /** Proposes an empty entry. Resolves once it is applied or may have been lost. */
   barrier(): Promise<void>;
-  /** Whether an intent was evaluated before this epoch, so that its terms are not marked. */
+  /** Whether an intent was evaluated before this epoch, so that its terms are not reserved. */
   hasIntentBefore(epoch: number): boolean;
   /** Whether a backup is taking its cut, in which no term may move between shards. */
   isPaused(): boolean;
   /** The window that all of the keyspace's shards on this node share. */
   window(): CheckWindow;
-  /** Probes all shards of the gains' keyspaces. Never rejects. */
-  probe(writer: string, gains: readonly Gain[]): Promise<Finding[]>;
+  /** Probes all shards of the insertions' keyspaces. Never rejects. */
+  probe(writer: string, insertions: readonly TermInsertion[]): Promise<Finding[]>;
 }
 
 /**
- * A write that gives a key a new term first marks the term on its own shard, then probes all shards,
- * and is proposed only if none has a key or a mark with that term. Of two rivals, at least one
- * therefore sees the other. Marks are not replicated: whatever could hide one starts a new *epoch*,
- * in which earlier checks are void and no probe is answered until earlier entries are applied.
+ * A write that gives a key a new term first reserves the term on its own shard, then probes all
+ * shards, and is proposed only if none has a key or a reservation with that term. Of two competing
+ * writes, at least one therefore sees the other. Reservations are not replicated: whatever could
+ * hide one starts a new *epoch*, in which earlier checks are void and no probe is answered until
+ * earlier entries are applied.
  */
 export class UniqueTerms {
   /** Whether the keyspace has an enforced unique index, or may have one. */
   isAny = false;
   epoch = 0;
-  readonly marks: TermMarks = new TermMarks();
+  readonly reservations: TermReservations = new TermReservations();
   /** Replaced with each epoch. */
   obstacles: Obstacles = new Obstacles(NO_INDEXES);
   private readonly context: UniqueTermsContext;
@@ -116,7 +117,7 @@ export class UniqueTerms {
   beginEpoch(): void {
     this.epoch++;
     this.barrier = null;
-    this.marks.clear();
+    this.reservations.clear();
     this.obstacles = new Obstacles(this.indexes);
   }
 
@@ -141,32 +142,32 @@ export class UniqueTerms {
     return found;
   }
 
-  /** The gains of a key that had the terms `before`. Those of a dropped index are omitted. */
-  gainsOf(
+  /** The new terms of a key that had those in `before`. Those of a dropped index are omitted. */
+  insertionsOf(
     { key, hash }: Pick<ShardEntry, "key" | "hash">,
     before: readonly UniqueTerm[],
     after: Iterable<UniqueTerm>,
-  ): Gain[] {
-    const gains: Gain[] = [];
+  ): TermInsertion[] {
+    const insertions: TermInsertion[] = [];
     const { keyspace } = this.context;
     for (const term of after) {
       const index = before.includes(term) ? undefined : this.readers.get(partsOf(term)[0])?.index;
       if (index !== undefined)
-        gains.push({ keyspace, index: index.name, term, key: key as Key, hash });
+        insertions.push({ keyspace, index: index.name, term, key: key as Key, hash });
     }
-    return gains;
+    return insertions;
   }
 
-  /** Marks a write's gains on this shard. The caller releases them once the write has an outcome. */
-  mark(writer: string, gains: readonly Gain[], losses: Losses): Marks {
-    return this.marks.add(writer, this.context.isPaused() ? [] : gains, losses);
+  /** Reserves a write's new terms on this shard. Release them once the write has an outcome. */
+  reserve(writer: string, insertions: readonly TermInsertion[], losses: Losses): TermReservation {
+    return this.reservations.add(writer, this.context.isPaused() ? [] : insertions, losses);
   }
 
-  /** Asks all shards about gains that have been marked. The result has one finding for each. */
-  async probe(writer: string, gains: readonly Gain[]): Promise<Finding[]> {
+  /** Asks all shards about terms that have been reserved. The result has one finding for each. */
+  async probe(writer: string, insertions: readonly TermInsertion[]): Promise<Finding[]> {
     // The caller may be flushing, and this shard's own answer may flush again.
     await Promise.resolve();
-    return this.context.probe(writer, gains);
+    return this.context.probe(writer, insertions);
   }
 
   /** Serves a probe, once leadership has been confirmed. `null`: it must be sent again. */
@@ -177,16 +178,16 @@ export class UniqueTerms {
     if (this.epoch !== epoch) return null;
     const isInDoubt = context.hasIntentBefore(epoch);
     let { end } = request;
-    const find = async (gain: Gain): Promise<Finding> => {
-      const [index, terms] = partsOf(gain.term);
+    const find = async (insertion: TermInsertion): Promise<Finding> => {
+      const [index, terms] = partsOf(insertion.term);
       if (this.isDropped(index)) return FINDING.free;
-      // Marks come first, because a write is in the index by the time that they are released.
-      const marked = await this.findMark(request, gain);
+      // Reservations come first, because a write is in the index by the time of their release.
+      const reserved = await this.findReservation(request, insertion);
       const holders = await context.holdersOf(index, terms, request);
       if (holders === null) return FINDING.unreachable;
       end = Math.min(end, holders.end);
-      const held = this.findHolder(request.writer, gain, holders);
-      return Math.max(marked, held, isInDoubt ? FINDING.contended : FINDING.free) as Finding;
+      const held = this.findHolder(request.writer, insertion, holders);
+      return Math.max(reserved, held, isInDoubt ? FINDING.contended : FINDING.free) as Finding;
     };
     const findings = await Promise.all(request.gains.map(find));
     return this.epoch === epoch ? { type: "probed", end, findings } : null;
@@ -205,27 +206,36 @@ export class UniqueTerms {
   }
 
   /**
-   * Waits only for a rival of lower rank, so probes cannot deadlock. A rival that marks the term later
-   * will find this writer's mark.
+   * Waits only for a write of lower priority, so probes cannot deadlock. One that reserves the term
+   * later will find this writer's reservation.
    */
-  private async findMark({ writer, start, end }: ProbeRequest, gain: Gain): Promise<Finding> {
-    const { term, key, hash } = gain;
-    const marks = this.marks.on(term);
-    if (marks?.writer === writer)
-      return marks.isOrdered || marks.keys.get(term) === keyIdentity(key)
+  private async findReservation(
+    { writer, start, end }: ProbeRequest,
+    insertion: TermInsertion,
+  ): Promise<Finding> {
+    const { term, key, hash } = insertion;
+    const reservation = this.reservations.on(term);
+    if (reservation?.writer === writer)
+      return reservation.isOrdered || reservation.keys.get(term) === keyIdentity(key)
         ? FINDING.free
         : FINDING.taken;
-    if (marks !== undefined && marks.writer < writer) await marks.released(MARK_WAIT_MS);
-    // The writer's own mark must be on the shard of its key.
-    const isUnmarked = hash >= start && hash < end && this.context.owns(hash);
-    return isUnmarked || marks?.keys.has(term) ? FINDING.contended : FINDING.free;
+    if (reservation !== undefined && reservation.writer < writer)
+      await reservation.released(RESERVATION_WAIT_MS);
+    // The writer's own reservation must be on the shard of its key.
+    const isUnreserved = hash >= start && hash < end && this.context.owns(hash);
+    return isUnreserved || reservation?.keys.has(term) ? FINDING.contended : FINDING.free;
   }
 
-  private findHolder(writer: string, gain: Gain, { keys, isPartial }: Holders): Finding {
+  private findHolder(
+    writer: string,
+    insertion: TermInsertion,
+    { keys, isPartial }: Holders,
+  ): Finding {
     let finding: Finding = isPartial ? FINDING.contended : FINDING.free;
     for (const holder of keys) {
-      const losses = this.marks.lossesOf(writer, holder.key);
-      if (holder.identity === keyIdentity(gain.key) || losses?.includes(gain.term)) continue;
+      const losses = this.reservations.lossesOf(writer, holder.key);
+      if (holder.identity === keyIdentity(insertion.key) || losses?.includes(insertion.term))
+        continue;
       if (losses !== undefined || this.context.isSettled(holder)) return FINDING.taken;
       finding = FINDING.contended;
     }

@@ -28,7 +28,7 @@ import { nextDueTime } from "../../module/alarms.ts";
 import type { ShardObserver } from "../../module/observer.ts";
 import { type AlarmContext, fireAlarm } from "../expiry/alarm.ts";
 import { changesIn, notifyCommand, notifyExpiry } from "../hooks/images.ts";
-import { DeliveryMark, deliverPending } from "../hooks/pending-events.ts";
+import { DeliveryWatermark, deliverPending } from "../hooks/pending-events.ts";
 import { HookRetryQueue } from "../hooks/retry-queue.ts";
 import {
   CheckedBatches,
@@ -173,7 +173,7 @@ export class KeyQueues {
   private readonly executor: Executor;
   private readonly alarms: AlarmContext;
   /** The hook's delivery mark and retry queue. */
-  readonly mark: DeliveryMark = new DeliveryMark(() => this.write([], 0));
+  readonly mark: DeliveryWatermark = new DeliveryWatermark(() => this.write([], 0));
   readonly hookQueue: HookRetryQueue;
   private idle: (() => void)[] = [];
 
@@ -549,7 +549,7 @@ export class KeyQueues {
 
   /** Proposes all pending batches and sections. */
   flush(): void {
-    if (this.checks.hasGains) this.open = this.open.filter((key) => !this.startsCheck(key));
+    if (this.checks.hasInsertions) this.open = this.open.filter((key) => !this.startsCheck(key));
     const { open, batched, sections } = this;
     if (open.length + batched.length + sections.length === 0) return;
     const parts = [...open, ...batched, ...sections];

@@ -186,7 +186,7 @@ export class ShardIds {
     const info = engine.shardInfo(group);
     if (!info?.needsIdClock) return;
     this.scheduleTick();
-    // An entry of an earlier term may have been applied after the election.
+    // An entry of an earlier Raft term may have been applied after the election.
     this.clock = Math.max(this.clock, info.idClock);
     send((writer) => writer.addIds(this.readClock(), []));
   }

@@ -19,7 +19,7 @@ interface Task {
 }
 
 /** A background task that writes one snapshot at a time, in event-loop slices. */
-export class Snapshots {
+export class RaftSnapshots {
   /** Groups whose last snapshot the engine could not store, and why. */
   readonly failing = new Map<number, { readonly name: string; readonly message: string }>();
   private readonly engine: NativeEngine;

@@ -1,4 +1,4 @@
-/** Orders the writes of keys that have traded unique terms, so that none is refused. */
+/** Orders the writes of keys whose unique terms have moved, so that none is refused. */
 import type { KeyIdentity } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
@@ -10,30 +10,31 @@ const STEP_BYTES_MAX: number = TRANSACTION_BYTES_MAX / 2 - 32 * TRANSACTION_KEYS
 const STEP_KEYS = 200;
 
 /** A saved entry whose key now has a term that the backup gives to another key. */
-export interface Trader {
+export interface SavedHolder {
   readonly identity: KeyIdentity;
   readonly bytes: Uint8Array;
-  /** Its saved terms. */
-  readonly gains: readonly string[];
-  /** Its current terms. */
-  holds: readonly string[];
+  readonly savedTerms: readonly string[];
+  currentTerms: readonly string[];
 }
 
 /**
- * Groups traders into steps, each of which is written atomically. A trader comes no earlier than
+ * Groups entries into steps, each of which is written atomically. An entry comes no earlier than
  * those that hold its saved terms, so a cycle is within one step.
  *
  * @throws `UNIQUE_VIOLATION` if a cycle does not fit in a transaction.
  */
-export function inSteps(into: TargetKeyspace, traders: readonly Trader[]): Trader[][] {
-  const holders = new Map(traders.flatMap((it) => it.holds.map((term) => [term, it] as const)));
-  const awaited = ({ gains }: Trader) => gains.flatMap((term) => holders.get(term) ?? []);
-  const steps: Trader[][] = [];
+export function inSteps(into: TargetKeyspace, entries: readonly SavedHolder[]): SavedHolder[][] {
+  const holders = new Map(
+    entries.flatMap((it) => it.currentTerms.map((term) => [term, it] as const)),
+  );
+  const awaited = ({ savedTerms }: SavedHolder) =>
+    savedTerms.flatMap((term) => holders.get(term) ?? []);
+  const steps: SavedHolder[][] = [];
   let stepBytes = 0;
-  for (const cycle of cyclesInOrder(traders, awaited)) {
+  for (const cycle of cyclesInOrder(entries, awaited)) {
     const bytes = cycle.reduce((sum, it) => sum + it.bytes.length, 0);
     if (cycle.length > TRANSACTION_KEYS_MAX || (cycle.length > 1 && bytes > STEP_BYTES_MAX))
-      throw tooManyTrades(into, `${cycle.length} keys with ${bytes} bytes, in one cycle,`);
+      throw tooManyHolders(into, `${cycle.length} keys with ${bytes} bytes, in one cycle,`);
     const last = steps.at(-1);
     const fits = last && last.length + cycle.length <= STEP_KEYS;
     if (fits && stepBytes + bytes <= STEP_BYTES_MAX) last.push(...cycle);
@@ -46,36 +47,36 @@ export function inSteps(into: TargetKeyspace, traders: readonly Trader[]): Trade
   return steps;
 }
 
-/** Cuts a depth-first order wherever no earlier trader awaits a later one. */
+/** Cuts a depth-first order wherever no earlier entry awaits a later one. */
 function* cyclesInOrder(
-  traders: readonly Trader[],
-  awaited: (trader: Trader) => Trader[],
-): Generator<Trader[], void> {
-  const positions = new Map<Trader, number>();
-  const visited = new Set<Trader>();
-  for (const first of traders) {
+  entries: readonly SavedHolder[],
+  awaited: (entry: SavedHolder) => SavedHolder[],
+): Generator<SavedHolder[], void> {
+  const positions = new Map<SavedHolder, number>();
+  const visited = new Set<SavedHolder>();
+  for (const first of entries) {
     // A chain may be too long for recursion.
     for (const path = [first]; !positions.has(first);) {
-      const trader = path.at(-1) as Trader;
-      visited.add(trader);
-      const next = awaited(trader).find((it) => !visited.has(it));
-      if (next === undefined) positions.set(path.pop() as Trader, positions.size);
+      const entry = path.at(-1) as SavedHolder;
+      visited.add(entry);
+      const next = awaited(entry).find((it) => !visited.has(it));
+      if (next === undefined) positions.set(path.pop() as SavedHolder, positions.size);
       else path.push(next);
     }
   }
-  let cycle: Trader[] = [];
+  let cycle: SavedHolder[] = [];
   let reach = 0;
-  for (const [trader, at] of positions) {
-    cycle.push(trader);
-    reach = Math.max(reach, ...awaited(trader).map((it) => positions.get(it) as number));
+  for (const [entry, at] of positions) {
+    cycle.push(entry);
+    reach = Math.max(reach, ...awaited(entry).map((it) => positions.get(it) as number));
     if (reach > at) continue;
     yield cycle;
     cycle = [];
   }
 }
 
-/** The refusal of trades that exceed a limit. `keys` says how many there are. */
-export function tooManyTrades(
+/** The refusal of holders that exceed a limit. `keys` says how many there are. */
+export function tooManyHolders(
   { name, uniqueIndexes = [] }: TargetKeyspace,
   keys: string,
 ): RaftKVError {
