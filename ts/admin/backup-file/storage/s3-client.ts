@@ -1,5 +1,7 @@
 /** Loads and configures the AWS SDK, an optional peer dependency. */
-import type { S3Client, S3ClientConfig } from "@aws-sdk/client-s3";
+import http from "node:http";
+import https from "node:https";
+import type { S3Client, S3ServiceException } from "@aws-sdk/client-s3";
 import { RaftKVError } from "../../../base/errors.ts";
 import { backupFailed } from "../format.ts";
 
@@ -7,6 +9,8 @@ import { backupFailed } from "../format.ts";
 const SILENCE_MS_MAX = 10_000;
 /** MinIO and R2 accept it. */
 const DEFAULT_REGION = "us-east-1";
+/** How stores refuse credentials. The reply to a `HEAD` request has no error code. */
+const REFUSAL_STATUSES: readonly unknown[] = [400, 401, 403];
 
 /** The SDK's packages. */
 export type Sdk = typeof import("@aws-sdk/client-s3") &
@@ -35,18 +39,49 @@ export async function connectS3(): Promise<S3Connection> {
   // The SDK ignores AWS_DEFAULT_REGION, and would repeat a failed look-up for every request.
   let region: string | Promise<string> | undefined =
     process.env.AWS_REGION || process.env.AWS_DEFAULT_REGION;
+  // The SDK's own agents ignore the proxy that Node.js has given to the global ones.
+  const [httpAgent, httpsAgent] = [http, https].map(({ globalAgent }) => ({
+    proxyEnv: (globalAgent as https.Agent).options?.proxyEnv,
+  }));
+  const timeouts = { connectionTimeout: SILENCE_MS_MAX, socketTimeout: SILENCE_MS_MAX };
   const client = new sdk.S3Client({
     region: async () => (region ||= standard.region().catch(() => DEFAULT_REGION)),
-    requestHandler: { connectionTimeout: SILENCE_MS_MAX, socketTimeout: SILENCE_MS_MAX },
-    ...(endpoint && compatibleSettings()),
+    requestHandler: { ...timeouts, httpAgent, httpsAgent },
+    // A request with this header gets a new agent, without the proxy.
+    ...((httpAgent?.proxyEnv || httpsAgent?.proxyEnv) && { expectContinueHeader: false }),
+    // Otherwise the process reads the credentials file only once. The types lack this setting.
+    ...{ ignoreCache: true },
+    // Some stores send the whole object's checksum with a range. Backups have their own checksums.
+    responseChecksumValidation: "WHEN_REQUIRED",
+    // Other stores often lack a DNS name for each bucket.
+    forcePathStyle: Boolean(endpoint),
   });
+  reloadRefusedCredentials(client);
   return { sdk, client, store };
 }
 
-/** Other stores often lack a DNS name for each bucket, and Amazon's newer checksums. */
-function compatibleSettings(): S3ClientConfig {
-  if (process.env.AWS_REQUEST_CHECKSUM_CALCULATION) return { forcePathStyle: true };
-  return { forcePathStyle: true, requestChecksumCalculation: "WHEN_REQUIRED" };
+/**
+ * Repeats a refused request once if the credentials have been replaced. The SDK renews only those
+ * with an expiry time, which a credentials file does not give.
+ */
+function reloadRefusedCredentials({ config, middlewareStack }: S3Client): void {
+  middlewareStack.add(
+    (next) => async (request) => {
+      const used = await config.credentials();
+      return next(request).catch(async (error: Partial<S3ServiceException>) => {
+        if (!REFUSAL_STATUSES.includes(error.$metadata?.httpStatusCode)) throw error;
+        const current = await config.credentials({ forceRefresh: true }).catch(() => used);
+        const isSame =
+          current.accessKeyId === used.accessKeyId &&
+          current.secretAccessKey === used.secretAccessKey &&
+          current.sessionToken === used.sessionToken;
+        // A repeat would hide that an earlier attempt may have had an effect.
+        if (isSame || error.$metadata?.attempts !== 1) throw error;
+        return next(request);
+      });
+    },
+    { step: "initialize" },
+  );
 }
 
 /** The endpoint without its path and credentials. */

@@ -10,7 +10,7 @@ interface ClientError {
 }
 
 interface Diagnosis {
-  /** Tested against `S3Failure.label`. */
+  /** Tested against the error code and the HTTP status. */
   readonly matches: RegExp;
   readonly advice: string;
   readonly action: ErrorAction;
@@ -38,6 +38,12 @@ const DIAGNOSES: readonly Diagnosis[] = [
   fix(
     /AuthorizationHeaderMalformed|InvalidRegion|Redirect|LocationConstraint/,
     "expects another region. Set AWS_REGION to the bucket's",
+  ),
+  fix(/IncompleteListing/, "did not list all objects. Check that it supports ListObjectsV2"),
+  fix(
+    /^Checksum/,
+    "refused the upload's checksum, or its absence. Object Lock needs " +
+      "AWS_REQUEST_CHECKSUM_CALCULATION=WHEN_SUPPORTED, and some older stores need WHEN_REQUIRED",
   ),
   fix(/InvalidObjectState/, "has archived the object. Retrieve it from the archive first"),
   fix(/Quota|StorageFull|HTTP 507/, "is full. Free some space, or raise the bucket's quota"),
@@ -72,6 +78,8 @@ export class S3Failure extends Error {
   readonly status: number | undefined;
   /** Whether the store refused the only attempt, so that the request had no effect. */
   readonly isRefused: boolean;
+  /** No error code is specific to a missing or unsupported checksum. */
+  private readonly isAboutChecksum: boolean;
 
   constructor(error: unknown) {
     const { name = "Error", code = name, $metadata } = error as ClientError;
@@ -79,6 +87,8 @@ export class S3Failure extends Error {
     super(status === undefined ? messageOf(error) : "");
     this.code = /^[\w.]{1,64}$/.test(code) ? code : "Error";
     this.status = status;
+    this.isAboutChecksum =
+      (status === 400 || status === 501) && /checksum|content-md5/i.test(messageOf(error));
     const isRefusal =
       status !== undefined && status >= 400 && (status < 500 || [501, 507].includes(status));
     this.isRefused = isRefusal && $metadata?.attempts === 1;
@@ -90,7 +100,8 @@ export class S3Failure extends Error {
    */
   explain(what: string, store: string, outcome?: "not applied"): RaftKVError {
     const label = this.status === undefined ? this.code : `${this.code}, HTTP ${this.status}`;
-    const { advice, action } = DIAGNOSES.find(({ matches }) => matches.test(label)) ?? {
+    const symptom = this.isAboutChecksum ? "Checksum" : label;
+    const { advice, action } = DIAGNOSES.find(({ matches }) => matches.test(symptom)) ?? {
       advice: `cannot be used: ${this.message}. Check the AWS_* variables`,
       action: "fix",
     };

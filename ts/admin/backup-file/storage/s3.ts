@@ -1,7 +1,7 @@
 /** Backup storage under a prefix of an S3 bucket. */
 import { randomUUID } from "node:crypto";
 import { Readable } from "node:stream";
-import type { GetObjectCommandOutput, S3Client } from "@aws-sdk/client-s3";
+import type { GetObjectCommandOutput, ListObjectsV2Output, S3Client } from "@aws-sdk/client-s3";
 import type { S3Location } from "../../../base/backup-location.ts";
 import { ENDED, within, withinDeadline } from "../../../base/flow/deadline.ts";
 import { aborted, toBackupError } from "../common.ts";
@@ -49,6 +49,8 @@ export class S3Storage implements BackupStorage {
   /** Cancels each request in flight. */
   private readonly requests = new Set<AbortController>();
   private isClosed = false;
+  /** Whether the bucket has refused a prefix without a final slash, as directory buckets do. */
+  private listsOnlyFolders = false;
 
   constructor({ url, bucket, prefix }: S3Location, { sdk, client, store }: S3Connection) {
     this.location = url;
@@ -108,22 +110,11 @@ export class S3Storage implements BackupStorage {
   }
 
   async *list(prefix: string, { signal }: StorageOptions = {}): AsyncGenerator<StoredObject> {
-    let token: string | undefined;
-    do {
-      const query = { Bucket: this.bucket, Prefix: this.prefix + prefix, ContinuationToken: token };
-      const command = new this.sdk.ListObjectsV2Command(query);
-      const page = await this.request((how) => this.client.send(command, how), signal).catch(
-        (error: unknown) => {
-          throw this.explain(`${this.locate(prefix)} cannot be listed`, error);
-        },
-      );
-      for (const { Key = "", Size = 0, LastModified = new Date() } of page.Contents ?? []) {
-        // Consoles create a folder as an empty object.
-        if (Key.endsWith("/")) continue;
-        yield { name: Key.slice(this.prefix.length), bytes: Size, modifiedAt: LastModified };
-      }
-      token = page.NextContinuationToken;
-    } while (token);
+    try {
+      yield* this.listKeys(this.prefix + prefix, signal);
+    } catch (error) {
+      throw this.explain(`${this.locate(prefix)} cannot be listed`, error);
+    }
   }
 
   async remove(names: readonly string[], { signal }: StorageOptions = {}): Promise<void> {
@@ -142,6 +133,42 @@ export class S3Storage implements BackupStorage {
     this.isClosed = true;
     for (const request of this.requests) request.abort();
     this.client.destroy();
+  }
+
+  /** Lists the keys that start with `start`, from the first page to the last. @throws `S3Failure` */
+  private async *listKeys(
+    start: string,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<StoredObject> {
+    const folder = start.slice(0, start.lastIndexOf("/") + 1);
+    const isWidened = this.listsOnlyFolders && folder !== start;
+    const query = isWidened ? { Prefix: folder, Delimiter: "/" } : { Prefix: start };
+    const tokens = new Set<string>();
+    for (let token: string | undefined; ;) {
+      const input = { Bucket: this.bucket, ...query, ContinuationToken: token };
+      const command = new this.sdk.ListObjectsV2Command(input);
+      let page: ListObjectsV2Output;
+      try {
+        page = await this.request((how) => this.client.send(command, how), signal);
+      } catch (error) {
+        const isInvalid =
+          error instanceof S3Failure && /^Invalid(Request|Argument)$/.test(error.code);
+        if (!isInvalid || query.Prefix === folder || token !== undefined) throw error;
+        this.listsOnlyFolders = true;
+        return yield* this.listKeys(start, signal);
+      }
+      for (const { Key = "", Size = 0, LastModified = new Date() } of page.Contents ?? []) {
+        // Consoles create a folder as an empty object.
+        if (Key.endsWith("/") || !Key.startsWith(start)) continue;
+        yield { name: Key.slice(this.prefix.length), bytes: Size, modifiedAt: LastModified };
+      }
+      for (const { Prefix = "" } of page.CommonPrefixes ?? [])
+        if (isWidened && Prefix.startsWith(start)) yield* this.listKeys(Prefix, signal);
+      if (page.IsTruncated === false) return;
+      token = page.NextContinuationToken;
+      if (!token || tokens.has(token)) throw unexpectedAnswer("IncompleteListing");
+      tokens.add(token);
+    }
   }
 
   /** Settles only once a failed multipart upload has been cancelled. @throws `S3Failure` */

@@ -43,7 +43,7 @@ export interface BackupStorage {
   ): Promise<boolean>;
   /** @throws `BACKUP_DAMAGED` if the object is missing, which `isMissingObject` recognizes. */
   read(name: string, options?: StorageOptions): AsyncIterable<Uint8Array>;
-  /** Yields the objects whose name starts with `prefix`, at any depth and in no fixed order. */
+  /** Yields all objects whose name starts with `prefix`, at any depth and in any order, or fails. */
   list(prefix: string, options?: StorageOptions): AsyncIterable<StoredObject>;
   /** Removes objects, in no fixed order. Missing ones are ignored. */
   remove(names: readonly string[], options?: StorageOptions): Promise<void>;
