@@ -34,6 +34,7 @@ const DIAGNOSES: readonly Diagnosis[] = [
     /InvalidAccessKeyId|SignatureDoesNotMatch|ERR_INVALID_CHAR|HTTP 401/,
     `does not accept the credentials. Check ${KEYS}, also for spaces and line breaks`,
   ),
+  fix(/ERR_ACCESS_DENIED/, "cannot be reached under --permission. Add --allow-net"),
   fix(/RequestTimeTooSkewed/, "has a different time. Correct this machine's clock"),
   fix(
     /AuthorizationHeaderMalformed|InvalidRegion|Redirect|LocationConstraint/,
