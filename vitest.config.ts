@@ -1,7 +1,7 @@
-import { availableParallelism } from "node:os";
 import { defineConfig, type TestProjectInlineConfiguration } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
 import { bundleTests } from "./scripts/bundled-tests.mjs";
+import { PROCESSES_MAX } from "./scripts/processes.mjs";
 
 const { plugin, pure } = await bundleTests();
 
@@ -19,8 +19,13 @@ class SharedLast extends BaseSequencer {
   }
 }
 
-/** Slow tests, and those that need further programs, run only on request. */
-const SKIPPED = process.env.RAFT_KV_TEST_LONG ? [] : ["**/*.long.test.ts"];
+const { RAFT_KV_TEST_LONG: isLong, RAFT_KV_TEST_SUITE: suite } = process.env;
+/** Tests that take minutes or need further programs run only on request. */
+const SKIPPED = [
+  ...(isLong ? [] : ["**/*.long.test.ts"]),
+  ...(suite === "regular" ? ["**/*.slow.test.ts"] : []),
+  ...(suite === "slow" ? ["**/!(*.slow).test.ts"] : []),
+];
 
 function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlineConfiguration {
   return {
@@ -44,8 +49,7 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
 
 export default defineConfig({
   test: {
-    // Many tests wait on timers.
-    maxWorkers: availableParallelism() + 1,
+    maxWorkers: PROCESSES_MAX,
     sequence: { sequencer: SharedLast },
     projects: [
       project({ name: "alone", include: ["test/**/*.test.ts"], exclude: [...pure, ...SKIPPED] }),

@@ -42,20 +42,22 @@ const { values } = parseArgs({
   },
 });
 
+/** Each has a test file of its name. */
+const LOADS = [
+  "local-reads",
+  "client-reads",
+  "transactions",
+  "queue",
+  "indexes",
+  "restore-points",
+  "shop",
+];
+
 await script(async () => {
-  const loads = [
-    "local-reads",
-    "client-reads",
-    "transactions",
-    "queue",
-    "indexes",
-    "restore-points",
-    "shop",
-  ];
-  const unused = ["seconds", "nodes", "faults", "against", ...loads].find((name) => name in values);
+  const unused = ["seconds", "nodes", "faults", "against", ...LOADS].find((name) => name in values);
   if (values.disasters && unused !== undefined)
     throw new ScriptError(`--disasters takes only --seed and --rounds: leave --${unused} out`);
-  const chosen = loads.filter((name) => name in values).map((name) => `--${name}`);
+  const chosen = LOADS.filter((name) => name in values).map((name) => `--${name}`);
   if (chosen.length > 1) throw new ScriptError(`${chosen.join(" and ")} cannot be combined`);
   await build();
   const first = Number(values.seed);
@@ -77,17 +79,17 @@ function chaos(seed) {
     ...(nodes !== undefined && { RAFT_KV_CHAOS_NODES: nodes }),
   };
   const vitest = `${ROOT}node_modules/.bin/vitest`;
-  const args = ["run", `test/chaos/${testName()}.test.ts`, "--disable-console-intercept"];
-  return run(vitest, args, { env });
+  const args = [
+    "run",
+    ...testNames().map((name) => `test/chaos/${name}.test.ts`),
+    "--disable-console-intercept",
+  ];
+  return run(vitest, [...args, "--maxWorkers=1"], { env });
 }
 
-function testName() {
-  if (values.disasters) return "disasters";
-  if (values.transactions) return "transactions.long";
-  if (values.shop) return "shop";
-  if (values.queue) return "queue.long";
-  if (values.indexes) return "indexes.long";
-  if (values["restore-points"]) return "restore-points.long";
-  if (values["client-reads"]) return "client-reads";
-  return values["local-reads"] ? "local-reads" : "chaos";
+function testNames() {
+  if (values["restore-points"]) return ["restore-points.slow", "restore-points-s3.long"];
+  return [
+    `${values.disasters ? "disasters" : (LOADS.find((name) => name in values) ?? "chaos")}.slow`,
+  ];
 }

@@ -2,7 +2,7 @@
  * `npm run test:long [-- --seed N] [--seeds N] [--rounds N] [--minutes N]`: the extended test
  * suite. It continues after a failure and lists all failures at the end. It runs:
  *
- * - `npm test` and the `*.long.test.ts` files with a new seed
+ * - `npm test`, `npm run test:slow` and the `*.long.test.ts` files with a new seed
  * - both simulations, with `--seeds` seeds
  * - power cuts, lost writes and kills, one per 20 seeds
  * - `--rounds` one-minute chaos runs, and a soak test of `--minutes`
@@ -35,7 +35,8 @@ const CUTS = {
 
 /** @type {readonly (readonly [string, () => Promise<unknown>])[]} */
 const RUNS = [
-  ["all test files with a new seed", () => runAllFiles()],
+  ["the regular and the long tests with a new seed", () => runSuite()],
+  ["the slow tests with a new seed", () => runSuite("--slow")],
   [
     "simulation of the engine",
     () => run("cargo", [...SIMULATION, "--first", seed, "--seeds", seeds]),
@@ -76,22 +77,23 @@ function node(name, ...args) {
   return run(process.execPath, [`${ROOT}scripts/${name}`, ...args]);
 }
 
-function runAllFiles() {
+/** @param {readonly string[]} args */
+function runSuite(...args) {
   const env = { ...process.env, RAFT_KV_TEST_LONG: "1", RAFT_KV_TEST_SEED: seed };
-  return run(process.execPath, [`${ROOT}scripts/test.mjs`], { env });
+  return run(process.execPath, [`${ROOT}scripts/test.mjs`, ...args], { env });
 }
 
 function churnInstances() {
   const env = { ...process.env, RAFT_KV_TEST_INSTANCES: "20" };
-  const file = "test/integration/process/readme-churn.test.ts";
+  const file = "test/integration/process/readme-churn.slow.test.ts";
   return run(`${ROOT}node_modules/.bin/vitest`, ["run", file], { env });
 }
 
 function cutPower() {
   const env = { ...process.env, ...CUTS, RAFT_KV_TEST_SEED: seed };
   const files = [
-    ...["test/chaos/power-cut.test.ts", "test/chaos/lost-writes.test.ts"],
-    "test/integration/process/kill.test.ts",
+    ...["test/chaos/power-cut.slow.test.ts", "test/chaos/lost-writes.slow.test.ts"],
+    "test/integration/process/kill.slow.test.ts",
   ];
   return run(`${ROOT}node_modules/.bin/vitest`, ["run", ...files], { env });
 }

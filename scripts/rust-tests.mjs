@@ -3,8 +3,8 @@
  * lints and builds. They share the addon's profile and target, so dependencies compile only once.
  */
 import { readdirSync } from "node:fs";
-import { availableParallelism } from "node:os";
 import { basename, dirname, join } from "node:path";
+import { inTurn } from "./processes.mjs";
 import { SEED } from "./seed.mjs";
 import { attempt, ROOT, run, ScriptError } from "./steps.mjs";
 
@@ -21,64 +21,89 @@ const ENVIRONMENT = {
   CLIPPY_ARGS: "-Dwarnings",
 };
 
-const SEEDED = { ...process.env, RAFT_KV_TEST_SEED: String(SEED), PROPTEST_RNG_SEED: String(SEED) };
+/** The tests of `npm run test:slow`: simulations, and those that wait for long timeouts. */
+const SLOW = [
+  "simulation: runs_are_deterministic",
+  "simulation: invariants_hold_for_many_seeds",
+  "state: tests::eviction::evicted_keys_behave_like_keys_in_memory",
+  "engine: apply_lag::",
+  "engine: leases::a_follower_waits_for_its_leader_after_a_stall",
+  "transport: tls::an_abandoned_handshake",
+  "transport: liveness::a_silent_client_is_dropped",
+  "simulation: detects_",
+  "simulation: clients::detects_",
+];
 
-/** Most tests wait on timers, so more can run concurrently than there are cores. */
-const CONCURRENCY = availableParallelism() + 2;
+/** @typedef {{ program: string, folder: string, name: string, title: string }} RustTest */
 
-/** Compiles and lints all crates and their tests, at low priority. */
+/** Compiles and lints all crates and their tests. */
 export async function lintRust() {
-  await testPrograms({ background: true });
+  await testPrograms();
 }
 
 /**
- * Runs the tests of one crate or of all. Each test gets its own process: engines in one process
+ * Runs the selected tests, by default all. Each test gets its own process: engines in one process
  * share a thread, so one test's load could make another's leaders time out.
- * @param {{ crate?: string | undefined, onlyUnitTests?: boolean }} [selection]
+ * @param {{ crate?: string | undefined, suite?: "regular" | "slow" }} [selection]
  * @returns {Promise<import("./steps.mjs").Count>}
  */
-export async function testRust({ crate, onlyUnitTests = false } = {}) {
+export async function testRust({ crate, suite } = {}) {
   if (crate !== undefined && !CRATES.includes(crate)) {
     throw new ScriptError(`unknown crate "${crate}": choose one of ${CRATES.join(", ")}`);
   }
-  const programs = await testPrograms();
-  const wanted = programs
-    .filter(({ folder }) => crate === undefined || crate === basename(folder))
-    .filter(({ isUnit }) => isUnit || !onlyUnitTests);
-  const tests = (await Promise.all(wanted.map(testsIn))).flat().values();
-  /** @type {import("./steps.mjs").Count} */
+  const all = (await Promise.all((await testPrograms()).map(testsIn))).flat();
+  // In the order of the list, so that the longest start first.
+  const slow = SLOW.flatMap((prefix) => {
+    const found = all.filter(({ title }) => title.startsWith(prefix));
+    if (found.length > 0) return found;
+    throw new ScriptError(`no test starts with "${prefix}": update SLOW in scripts/rust-tests.mjs`);
+  });
+  const regular = all.filter((test) => !slow.includes(test));
+  const wanted = suite === undefined ? [...slow, ...regular] : { slow, regular }[suite];
+  /** @type {Required<import("./steps.mjs").Count>} */
   const count = { passed: 0, failed: [], durations: [] };
-  const work = async () => {
-    for (const { program, folder, name } of tests) {
-      const options = { cwd: folder, quiet: true, env: SEEDED };
-      const start = performance.now();
-      const { output, errors, code } = await attempt(program, ["--exact", name], options);
-      count.durations?.push([`${basename(folder)}: ${name}`, performance.now() - start]);
-      if (/^test result: ok\. 1 passed/m.test(output) && code === 0) count.passed += 1;
-      if (code === 0) continue;
-      console.log(`${basename(folder)}: ${name}\n${output}${errors}`);
-      // Report the panic of the test's own thread. Other threads may panic on purpose.
-      const panic = `${output}${errors}`.split(`thread '${name}'`)[1]?.split("\n", 4) ?? [];
-      count.failed.push([`${basename(folder)}: ${name}`, ...panic].join("\n  "));
-    }
-  };
-  await Promise.all(Array.from({ length: CONCURRENCY }, work));
+  const tests = wanted.filter(({ folder }) => crate === undefined || crate === basename(folder));
+  await Promise.all(tests.map((test) => inTurn(() => runTest(test, count))));
   return count;
 }
 
-/** @param {{ program: string, folder: string }} built */
+/**
+ * @param {RustTest} test
+ * @param {Required<import("./steps.mjs").Count>} count
+ */
+async function runTest({ program, folder, name, title }, count) {
+  const env = { ...process.env, RAFT_KV_TEST_SEED: String(SEED), PROPTEST_RNG_SEED: String(SEED) };
+  const options = { cwd: folder, quiet: true, env };
+  const start = performance.now();
+  const { output, errors, code } = await attempt(program, ["--exact", name], options);
+  count.durations.push([title, performance.now() - start]);
+  if (/^test result: ok\. 1 passed/m.test(output) && code === 0) count.passed += 1;
+  if (code === 0) return;
+  console.log(`${title}\n${output}${errors}`);
+  // Report the panic of the test's own thread. Other threads may panic on purpose.
+  const panic = `${output}${errors}`.split(`thread '${name}'`)[1]?.split("\n", 4) ?? [];
+  count.failed.push([title, ...panic].join("\n  "));
+}
+
+/**
+ * @param {{ program: string, folder: string }} built
+ * @returns {Promise<RustTest[]>}
+ */
 async function testsIn(built) {
   const list = await run(built.program, ["--list", "--format", "terse"], { quiet: true });
-  return [...list.matchAll(/^(.+): test$/gm)].map(([, name = ""]) => ({ ...built, name }));
+  return [...list.matchAll(/^(.+): test$/gm)].map(([, name = ""]) => ({
+    ...built,
+    name,
+    title: `${basename(built.folder)}: ${name}`,
+  }));
 }
 
 /**
  * Compiles the test binaries of the whole workspace. Building one crate alone would resolve
  * different dependency features and trigger a recompile.
- * @param {{ background?: boolean }} [options]
- * @returns {Promise<{ program: string, folder: string, isUnit: boolean }[]>}
+ * @returns {Promise<{ program: string, folder: string }[]>}
  */
-async function testPrograms(options) {
+async function testPrograms() {
   const target = (await run("rustc", ["--print", "host-tuple"], { quiet: true })).trim();
   const profile = ["openraft", ...CRATES.map((name) => `raft-kv-${name}`)].flatMap((name) => {
     const settings = { ...PROFILE, "opt-level": OPTIMISED.includes(name) ? 1 : 0 };
@@ -89,7 +114,7 @@ async function testPrograms(options) {
   });
   const args = ["test", "--workspace", "--no-run", "--release", "--locked", "--target", target];
   const format = "--message-format=json-render-diagnostics";
-  const quiet = { env: ENVIRONMENT, quiet: true, ...options };
+  const quiet = { env: ENVIRONMENT, quiet: true };
   const { output, errors, code } = await attempt("cargo", [...args, format, ...profile], quiet);
   if (code !== 0) throw new ScriptError(errors);
   return output
@@ -97,9 +122,8 @@ async function testPrograms(options) {
     .filter((line) => line.startsWith("{"))
     .map((line) => JSON.parse(line))
     .filter(({ executable, profile }) => executable && profile?.test)
-    .map(({ executable, manifest_path, target }) => ({
+    .map(({ executable, manifest_path }) => ({
       program: executable,
-      isUnit: !target.kind.includes("test"),
       folder: dirname(manifest_path),
     }));
 }

@@ -54,7 +54,7 @@ async function simulate(first, count) {
   // Keep other runs out of a single seed's trace.
   const only = count === 1 ? ["-t", `seed ${first},`] : [];
   const env = { ...process.env, RAFT_KV_SEED: String(first), RAFT_KV_SEEDS: String(count) };
-  const args = ["run", "test/simulation/seeds.test.ts", ...only];
+  const args = ["run", "test/simulation/seeds.slow.test.ts", ...only];
   const { code } = await attempt(vitest, args, { env });
   return code;
 }

@@ -18,6 +18,6 @@ await script(async () => {
     RAFT_KV_SOAK_MINUTES: minutes,
     ...(seed !== undefined && { RAFT_KV_TEST_SEED: seed }),
   };
-  const args = ["run", "test/chaos/soak.test.ts", "--disable-console-intercept"];
+  const args = ["run", "test/chaos/soak.slow.test.ts", "--disable-console-intercept"];
   await step("soak", () => run(`${ROOT}node_modules/.bin/vitest`, args, { env }));
 });

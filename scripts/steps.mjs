@@ -1,7 +1,6 @@
 /** Helpers shared by all scripts: running commands, and timed steps with a heading. */
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { constants, setPriority } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
@@ -26,7 +25,6 @@ export class ScriptError extends Error {}
  * @property {string} [cwd] where to run; the root of the repository by default
  * @property {NodeJS.ProcessEnv} [env] its environment
  * @property {boolean} [quiet] return its output, and print it only when it fails
- * @property {boolean} [background] run at low CPU priority
  */
 
 /**
@@ -59,9 +57,6 @@ export function attempt(command, args, options = {}) {
       env: options.env ?? process.env,
       stdio: options.quiet ? ["ignore", "pipe", "pipe"] : ["ignore", "inherit", "inherit"],
     });
-    if (options.background && child.pid !== undefined) {
-      setPriority(child.pid, constants.priority.PRIORITY_LOW);
-    }
     let output = "";
     let errors = "";
     child.stdout?.setEncoding("utf8").on("data", (text) => {

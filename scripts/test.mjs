@@ -1,18 +1,17 @@
 /**
- * `npm test`: runs all checks and tests, then lists the slowest ones and the failures. The last
- * line is `N passed, N failed`, summed over cargo, vitest and the package test. A step that cannot
- * run counts as one failure.
+ * `npm test` runs the checks and the regular tests. `npm run test:slow` runs the package test, the
+ * slow Rust tests and `*.slow.test.ts`. Both end with the slowest tests, the failures, and the line
+ * `N passed, N failed`. A step that cannot run counts as one failure.
  *
- * `npm run test:quick` runs the lints, the type checks, the unit tests and a few simulation seeds.
- *
- * `npm test -- PATTERN...` runs a subset: `crates/NAME` selects a crate's tests, and any other
- * pattern selects the files under test/ whose path contains it.
+ * `npm test -- PATTERN...` runs a subset, slow or not: `crates/NAME` selects a crate's tests, and
+ * any other pattern selects the files under test/ whose path contains it.
  */
-import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { availableParallelism, tmpdir } from "node:os";
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { buildNative } from "./build.mjs";
 import { bundle, bundlePrograms } from "./bundle.mjs";
+import { inTurn } from "./processes.mjs";
 import { lintRust, testRust } from "./rust-tests.mjs";
 import { attempt, ROOT, ScriptError, step } from "./steps.mjs";
 import { testPackage } from "./test-package.mjs";
@@ -22,11 +21,7 @@ import { verify } from "./verify.mjs";
 /** @typedef {{ status: string, fullName: string, failureMessages: string[] }} TestReport */
 /** @typedef {{ name: string, startTime: number, endTime: number, assertionResults: TestReport[] }} FileReport */
 
-/** Once compilation has finished, there is CPU for more workers: tests mostly wait on timers. */
-const MORE_WORKERS = [`--maxWorkers=${availableParallelism() + 2}`];
-
-/** The test files of the quick tier. */
-const QUICK_PATTERNS = ["test/unit/", "test/repo/architecture", "test/simulation/seeds.test.ts"];
+/** @typedef {"regular" | "slow"} Suite */
 
 const SLOWEST_SHOWN = 20;
 
@@ -54,17 +49,18 @@ async function counted(name, work) {
 }
 
 /**
- * @param {readonly string[]} [patterns]
- * @param {readonly string[]} [options]
+ * @param {readonly string[]} patterns
+ * @param {Suite} [suite] both by default
  * @returns {Promise<Count>}
  */
-async function testTypeScript(patterns = [], options = []) {
+async function testTypeScript(patterns, suite) {
   const folder = mkdtempSync(join(tmpdir(), "raft-kv-vitest-"));
   const report = join(folder, "report.json");
   try {
     const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${report}`];
     const vitest = join(ROOT, "node_modules/.bin/vitest");
-    const { code } = await attempt(vitest, ["run", ...reporters, ...options, ...patterns]);
+    const env = { ...process.env, RAFT_KV_TEST_SUITE: suite };
+    const { code } = await attempt(vitest, ["run", ...reporters, ...patterns], { env });
     const { numPassedTests: passed = 0, testResults = [] } = existsSync(report)
       ? JSON.parse(readFileSync(report, "utf8"))
       : {};
@@ -96,47 +92,41 @@ function failuresOf({ name, assertionResults }) {
 }
 
 /**
- * Runs the Rust and TypeScript pipelines concurrently, so compilation overlaps with waiting tests.
+ * The steps that precede vitest share its budget of processes, and end before it takes all of them.
+ * @param {Suite} suite
  */
-async function everything() {
+async function runSuite(suite) {
   const engine = counted("native engine", buildNative);
-  let isCompiled = false;
   const rust = async () => {
     await engine;
-    await counted("lint of Rust", lintRust);
-    isCompiled = true;
-    await counted("tests of Rust", () => testRust());
+    if (!(await counted("lint of Rust", lintRust))) return;
+    await counted("tests of Rust", () => testRust({ suite }));
   };
   const typeScript = async () => {
-    await counted("checks", verify);
+    if (suite === "regular") await counted("checks", verify);
     // Without the addon, hundreds of test failures would bury the compiler error.
-    if (!(await engine)) return;
-    await counted("TypeScript", bundle);
-    // The package test uses one core and waits on npm, so it runs alongside the others.
-    await Promise.all([
-      counted("tests of TypeScript", () => testTypeScript([], isCompiled ? MORE_WORKERS : [])),
-      counted("packed tarball", testPackage),
-    ]);
+    if (!(await engine) || !(await counted("TypeScript", bundle))) return false;
+    if (suite === "slow") await counted("packed tarball", testPackage);
+    return true;
   };
-  await Promise.all([rust(), typeScript()]);
+  const [isBuilt] = await Promise.all([inTurn(typeScript), rust()]);
+  if (isBuilt) await counted("tests of TypeScript", () => testTypeScript([], suite));
 }
 
-async function quick() {
-  if (!(await counted("native engine", buildNative))) return;
-  await Promise.all([
-    counted("checks", verify).then(() =>
-      counted("unit tests of Rust", () => testRust({ onlyUnitTests: true })),
-    ),
-    some(QUICK_PATTERNS),
-  ]);
-}
-
-function printSlowest() {
-  const slowest = total.durations.toSorted(([, a], [, b]) => b - a).slice(0, SLOWEST_SHOWN);
-  if (slowest.length < 2) return;
-  console.log("\nThe slowest test files and Rust tests:");
-  for (const [name, ms] of slowest)
-    console.log(`${(ms / 1_000).toFixed(1).padStart(7)} s  ${name}`);
+/** Prints the longest durations, and saves all of them. */
+function reportDurations() {
+  const lines = total.durations
+    .toSorted(([, a], [, b]) => b - a)
+    .map(([name, ms]) => `${(ms / 1_000).toFixed(1).padStart(7)} s  ${name}\n`);
+  if (lines.length < 2) return;
+  console.log(
+    `\nThe slowest test files and Rust tests:\n${lines.slice(0, SLOWEST_SHOWN).join("")}`,
+  );
+  if (patterns.length > 0) return;
+  const file = `target/durations-${suite}.txt`;
+  mkdirSync(join(ROOT, "target"), { recursive: true });
+  writeFileSync(join(ROOT, file), lines.join(""));
+  console.log(`All durations are in ${file}. The run took ${Math.round(process.uptime())} s.`);
 }
 
 /** @param {readonly string[]} patterns */
@@ -150,10 +140,10 @@ async function some(patterns) {
   await counted(`tests of ${files.join(", ")}`, () => testTypeScript(files));
 }
 
-const patterns = process.argv.slice(2);
-if (patterns.includes("--quick")) await quick();
-else await (patterns.length > 0 ? some(patterns) : everything());
-printSlowest();
+const suite = process.argv.includes("--slow") ? "slow" : "regular";
+const patterns = process.argv.slice(2).filter((argument) => argument !== "--slow");
+await (patterns.length > 0 ? some(patterns) : runSuite(suite));
+reportDurations();
 process.exitCode = total.failed.length === 0 && total.passed > 0 ? 0 : 1;
 for (const failure of total.failed) console.log(`FAILED ${failure}`);
 console.log(`\n${total.passed} passed, ${total.failed.length} failed`);

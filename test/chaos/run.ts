@@ -32,6 +32,7 @@ import { checkQueueHistory, queueFile, readQueueHistory } from "./support/queue-
 import { Rollout } from "./support/rollout.ts";
 import { Testbed } from "./support/testbed.ts";
 import {
+  checkLists,
   checkTransactions,
   countOutcomes,
   epochsOf,
@@ -50,6 +51,8 @@ export interface Settings {
   readonly localReads?: boolean;
   /** Adds transactions to a lighter single-key load. Also turns `localReads` on, and finishes the round. */
   readonly transactions?: boolean;
+  /** With `transactions`, has Porcupine judge the histories of the lists. It needs Go. */
+  readonly porcupine?: boolean;
   /** Adds a queue with a backlog to a lighter single-key load, and finishes the round. */
   readonly queue?: boolean;
   /** Adds races for unique terms, and compares every index with a scan after each fault. */
@@ -326,8 +329,9 @@ class Run implements ChaosCluster {
     await this.countFollowerReads();
     const { say } = this.settings;
     say(`transactions: ${JSON.stringify(countOutcomes(calls))}`);
+    if (!this.settings.porcupine) return checkTransactions(calls);
     say(`Porcupine judges ${epochsOf(calls).length} histories`);
-    return checkTransactions(calls, this.testbed.directory);
+    return [...checkTransactions(calls), ...checkLists(calls, this.testbed.directory)];
   }
 
   /** With `localReads`, waits until followers answer reads of every keyspace. */

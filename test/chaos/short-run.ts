@@ -8,7 +8,7 @@ interface ShortRun {
   readonly flag: string;
   readonly workload: Pick<
     Settings,
-    "localReads" | "transactions" | "queue" | "indexes" | "restorePoints" | "shop"
+    "localReads" | "transactions" | "porcupine" | "queue" | "indexes" | "restorePoints" | "shop"
   >;
   readonly defaultSeed: number;
   /** Separated by commas. The default run injects each of these once. */

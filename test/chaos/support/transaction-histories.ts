@@ -74,8 +74,8 @@ export function countOutcomes(calls: readonly RecordedCall[]): Record<string, nu
   return Object.fromEntries(Object.entries(counts).sort());
 }
 
-/** Returns the violations. Rejected histories are written to `directory`. */
-export function checkTransactions(calls: readonly RecordedCall[], directory: string): string[] {
+/** Returns the violations, except those in the histories of the lists. */
+export function checkTransactions(calls: readonly RecordedCall[]): string[] {
   const counts = countOutcomes(calls);
   const idle = ["atomic", "interactive"]
     .flatMap((form) => [`ok ${form} by member`, `ok ${form} by client`])
@@ -88,7 +88,6 @@ export function checkTransactions(calls: readonly RecordedCall[], directory: str
     ...idle.map((name) => `the history has no call "${name}"`),
     ...new Set(unexpected.map(({ via, result }) => `a ${via} call failed with ${result}`)),
     ...checkBank(calls),
-    ...checkLists(calls, directory),
   ];
 }
 
@@ -139,8 +138,11 @@ function tear(history: readonly ListTransaction[]): ListTransaction[] | undefine
   );
 }
 
-/** Porcupine must accept every recorded history, and reject a doctored copy of one. */
-function checkLists(calls: readonly RecordedCall[], directory: string): string[] {
+/**
+ * Porcupine must accept every recorded history, and reject a doctored copy of one. Rejected
+ * histories are written to `directory`.
+ */
+export function checkLists(calls: readonly RecordedCall[], directory: string): string[] {
   const histories = epochsOf(calls).map((epoch) => listHistory(calls, epoch));
   const doctored = histories.map(tear).find((history) => history !== undefined);
   const [control, ...verdicts] = judge([doctored ?? [], ...histories]);

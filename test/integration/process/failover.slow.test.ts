@@ -2,7 +2,7 @@
  * Processes of one cluster crash and restart: nothing that was acknowledged is lost,
  * nothing takes effect twice, and no read is stale.
  *
- * `RAFT_KV_TEST_KILLS=20 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/failover.test.ts` repeats
+ * `RAFT_KV_TEST_KILLS=20 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/failover.slow.test.ts` repeats
  * seed 1 with 20 kills.
  */
 
@@ -21,7 +21,7 @@ import {
 } from "./support/cluster.ts";
 
 const KILLS = Number(process.env.RAFT_KV_TEST_KILLS ?? 4);
-const REPEAT = `RAFT_KV_TEST_KILLS=${KILLS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/integration/process/failover.test.ts`;
+const REPEAT = `RAFT_KV_TEST_KILLS=${KILLS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/integration/process/failover.slow.test.ts`;
 const KEYS = 40;
 const ONE_SHARD = { maxShards: 1 };
 const LOAD = { keyspace: "counts", clients: 32, keys: KEYS };

@@ -4,7 +4,7 @@
  * in the copy.
  *
  * To repeat seed 1 with 100 cuts:
- * `RAFT_KV_TEST_POWER_CUTS=100 RAFT_KV_TEST_SEED=1 npx vitest run test/chaos/power-cut.test.ts`
+ * `RAFT_KV_TEST_POWER_CUTS=100 RAFT_KV_TEST_SEED=1 npx vitest run test/chaos/power-cut.slow.test.ts`
  */
 
 import {
@@ -32,7 +32,7 @@ import { Disk, makeImage } from "./support/disks.ts";
 import { isRoot, SystemFault, system, trySystem } from "./support/system.ts";
 
 const CUTS = Number(process.env.RAFT_KV_TEST_POWER_CUTS ?? 3);
-const REPEAT = `RAFT_KV_TEST_POWER_CUTS=${CUTS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/chaos/power-cut.test.ts`;
+const REPEAT = `RAFT_KV_TEST_POWER_CUTS=${CUTS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/chaos/power-cut.slow.test.ts`;
 const LIFE_MS_MAX = 1_200;
 const IMAGE_MEBIBYTES = 384;
 /** Stops ext4 from flushing on a timer or on rename. */

@@ -2,7 +2,7 @@
  * The deterministic code of a legacy group is never reported as divergent, through restarts and
  * snapshots.
  *
- * `RAFT_KV_TEST_SEED=1 npx vitest run divergence/deterministic-code.test.ts` repeats seed 1.
+ * `RAFT_KV_TEST_SEED=1 npx vitest run divergence/deterministic-code` repeats seed 1.
  */
 import { expect, it } from "vitest";
 import type { DataModule, RaftKVNode, ReplicaDivergence } from "../../../../ts/index.ts";

@@ -1,11 +1,11 @@
 /**
- * Simulates power loss on a disk that guarantees only synced writes. (`power-cut.test.ts` uses a
+ * Simulates power loss on a disk that guarantees only synced writes. (`power-cut.slow.test.ts` uses a
  * real file system, which may persist more.) A child compacts its log, reuses the space, and is
  * killed under load. Unsynced data is then discarded, and the next child must find every
  * acknowledged write.
  *
  * To repeat seed 1 with 100 losses:
- * `RAFT_KV_TEST_LOSSES=100 RAFT_KV_TEST_SEED=1 npx vitest run test/chaos/lost-writes.test.ts`
+ * `RAFT_KV_TEST_LOSSES=100 RAFT_KV_TEST_SEED=1 npx vitest run test/chaos/lost-writes.slow.test.ts`
  */
 
 import { statSync } from "node:fs";
@@ -24,7 +24,7 @@ import { LossyDisk } from "./support/lossy-disk.ts";
 import { trySystem } from "./support/system.ts";
 
 const LOSSES = Number(process.env.RAFT_KV_TEST_LOSSES ?? 1);
-const REPEAT = `RAFT_KV_TEST_LOSSES=${LOSSES} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/chaos/lost-writes.test.ts`;
+const REPEAT = `RAFT_KV_TEST_LOSSES=${LOSSES} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/chaos/lost-writes.slow.test.ts`;
 const LIFE_MS_MIN = 2_000;
 const LIFE_MS_MAX = 3_000;
 /**

@@ -6,7 +6,7 @@
  * with the next child's data.
  *
  * To repeat seed 1 with 500 kills per load:
- * `RAFT_KV_TEST_KILLS=500 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/kill.test.ts`
+ * `RAFT_KV_TEST_KILLS=500 RAFT_KV_TEST_SEED=1 npx vitest run test/integration/process/kill.slow.test.ts`
  */
 
 import { readdirSync } from "node:fs";
@@ -19,7 +19,7 @@ import { scratchDirectory, start } from "./support/programs.ts";
 
 const KILLS = Number(process.env.RAFT_KV_TEST_KILLS ?? 3);
 const LIFE_MS_MAX = 900;
-const REPEAT = `RAFT_KV_TEST_KILLS=${KILLS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/integration/process/kill.test.ts`;
+const REPEAT = `RAFT_KV_TEST_KILLS=${KILLS} RAFT_KV_TEST_SEED=${SEED} npx vitest run test/integration/process/kill.slow.test.ts`;
 
 const loads: Record<string, CountingLoad> = {
   "plain load": { clients: 64, keys: 40, ballastBytes: 20, moving: false },
