@@ -16,7 +16,7 @@ export function filesUnder(folder) {
   return readdirSync(folder, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map((entry) => join(entry.parentPath, entry.name))
-    .filter((path) => !path.split(sep).includes("target"))
+    .filter((path) => !relative(folder, path).split(sep).includes("target"))
     .sort();
 }
 
@@ -80,7 +80,9 @@ export function engineFingerprint() {
   const cargo = ["Cargo.toml", "Cargo.lock"].map((name) => join(ROOT, name));
   const { name, version, napi } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8"));
   const names = JSON.stringify([name, version, napi.binaryName, napi.packageName]);
-  const crates = filesUnder(join(ROOT, "crates")).filter((path) => !NON_SOURCES.test(path));
+  const crates = filesUnder(join(ROOT, "crates")).filter(
+    (path) => !NON_SOURCES.test(relative(ROOT, path)),
+  );
   const sources = [...crates, ...cargo];
   return fingerprint(sources, [names, process.platform, process.arch]);
 }
