@@ -1,6 +1,7 @@
 /** The built CLI's `backup`, `restore` and `recover` commands. */
 import { readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { PassThrough } from "node:stream";
 import { expect, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import type { BackupView, RaftKVNode } from "../../../ts/index.ts";
@@ -128,7 +129,7 @@ test("a mistake is counted, confirmed and undone within a prefix", async () => {
 
   const [host, port] = environment.RAFT_KV_CONNECT.split(":") as [string, string];
   const server = new Connection({ host, port: Number(port), token: TOKEN, tls: undefined });
-  const screen = new Screen({ write: () => true } as unknown as NodeJS.WriteStream, {});
+  const screen = new Screen(new PassThrough().resume() as unknown as NodeJS.WriteStream);
   const confirm = vi.fn(async (_question: string) => undefined);
   const given = { positionals: [directory], options: { exact: true, prefix: '["acme"]' } };
   await restore.run({ ...given, json: false, server, screen, errors: screen, confirm });
@@ -183,7 +184,7 @@ test("the progress bar is drawn only on a terminal", () => {
   const written: string[] = [];
   const write = (text: string) => written.push(text) > 0;
   const terminal = { isTTY: true, columns: 50, write } as unknown as NodeJS.WriteStream;
-  const bar = new ProgressBar(new Screen(terminal, {}), false);
+  const bar = new ProgressBar(new Screen(terminal), false);
   bar.update(0, "nothing yet");
   bar.update(0.5, "half");
   bar.update(0.5, "half");
@@ -194,9 +195,9 @@ test("the progress bar is drawn only on a terminal", () => {
     `\u001b[1A\u001b[0J${"█".repeat(30)} a text that is lo…\n`,
   ]);
   written.length = 0;
-  new ProgressBar(new Screen(terminal, {}), true).update(0.5, "half");
+  new ProgressBar(new Screen(terminal), true).update(0.5, "half");
   const file = { write } as unknown as NodeJS.WriteStream;
-  new ProgressBar(new Screen(file, {}), false).update(0.5, "half");
+  new ProgressBar(new Screen(file), false).update(0.5, "half");
   expect(written).toEqual([]);
 });
 

@@ -107,6 +107,12 @@ describe("on a node", () => {
       expect(output).not.toContain("\u001b");
       expect(found).toMatchObject(document as object);
     }
+    const connect = ["--connect", node.fleet.adminAddress as string];
+    const coloured = await raftKv(["nodes", ...connect], {
+      RAFT_KV_ADMIN_TOKEN: TOKEN,
+      FORCE_COLOR: "1",
+    });
+    expect(coloured.output).toContain("\u001b[2m");
     const keys = (await run("keys", "counts")).output.trim().split("\n");
     expect(keys.sort()).toEqual(Array.from({ length: 60 }, (_, at) => `key-${at}`).sort());
     expect((await run("keys", "counts", "--limit", "5")).output.trim().split("\n")).toHaveLength(5);

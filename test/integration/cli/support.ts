@@ -10,7 +10,7 @@ export function startRaftKv(
   args: readonly string[],
   environment: Record<string, string> = {},
 ): Running {
-  return startCommand(process.execPath, [CLI, ...args], environment);
+  return startCommand(process.execPath, [CLI, ...args], { FORCE_COLOR: "0", ...environment });
 }
 
 /** Runs a command to completion, without a terminal. */

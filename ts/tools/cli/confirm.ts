@@ -13,19 +13,15 @@ export async function confirm(question: string, yes: boolean): Promise<void> {
       "this changes the cluster, and there is no terminal for confirmation: pass --yes",
     );
   }
-  const terminal = createInterface({ input: process.stdin, output: process.stderr });
-  try {
-    // Depending on the Node.js version, Ctrl-C and Ctrl-D reject the question or leave it pending.
-    const answer = await new Promise<string | undefined>((resolve) => {
-      const leave = () => resolve(undefined);
-      // Defer, so that an answer that arrives together with EOF still counts.
-      terminal.once("close", () => setImmediate(leave));
-      terminal.question(`${escapeControls(question)} [y/N] `).then(resolve, leave);
-    });
-    if (answer === undefined) process.stderr.write("\n");
-    else if (/^y(es)?$/i.test(answer.trim())) return;
-  } finally {
-    terminal.close();
-  }
+  using terminal = createInterface({ input: process.stdin, output: process.stderr });
+  // Ctrl-C and Ctrl-D reject the question or leave it pending.
+  const answer = await new Promise<string | undefined>((resolve) => {
+    const leave = () => resolve(undefined);
+    // Defer, so that an answer that arrives together with EOF still counts.
+    terminal.once("close", () => setImmediate(leave));
+    terminal.question(`${escapeControls(question)} [y/N] `).then(resolve, leave);
+  });
+  if (answer === undefined) process.stderr.write("\n");
+  else if (/^y(es)?$/i.test(answer.trim())) return;
   throw new NotConfirmed("nothing was changed");
 }

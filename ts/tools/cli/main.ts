@@ -12,11 +12,11 @@ import { ignoreBrokenPipes } from "./signals.ts";
 import { overview, usageOf } from "./usage.ts";
 
 const COMMANDS = Object.values(COMMANDS_BY_SECTION).flat();
-const errors = new Screen(process.stderr, process.env);
+const errors = new Screen(process.stderr);
 
 async function main(argv: readonly string[]): Promise<ExitCode> {
   const [name, ...rest] = argv;
-  const screen = new Screen(process.stdout, process.env);
+  const screen = new Screen(process.stdout);
   if (name === undefined || name === "help" || name === "--help" || name === "-h") {
     const command = COMMANDS.find((one) => one.name === rest[0]);
     screen.text(command === undefined ? overview(COMMANDS_BY_SECTION) : usageOf(command));

@@ -1,8 +1,8 @@
 /** Terminal output. */
 import type { WriteStream } from "node:tty";
+import { styleText } from "node:util";
 import { escapeControls, toPrintableJson } from "../../base/escape.ts";
 
-const COLOURS = { red: 31, green: 32, yellow: 33, cyan: 36, dim: 2, bold: 1 } as const;
 /** Used if the terminal does not report its width. */
 const WIDTH_DEFAULT = 80;
 /** Between two columns. */
@@ -11,7 +11,7 @@ const GAP = "  ";
 const TRUNCATED_WIDTH_MIN = 8;
 
 /** A colour, or a weight. */
-export type Colour = keyof typeof COLOURS;
+export type Colour = "red" | "green" | "yellow" | "cyan" | "dim" | "bold";
 
 /** Coloured text. */
 export interface Painted {
@@ -38,14 +38,11 @@ export interface Column<Row> {
  */
 export class Screen {
   readonly isTerminal: boolean;
-  private readonly colours: boolean;
   private readonly output: NodeJS.WriteStream;
 
-  constructor(output: NodeJS.WriteStream, environment: NodeJS.ProcessEnv) {
+  constructor(output: NodeJS.WriteStream) {
     this.output = output;
     this.isTerminal = output.isTTY === true;
-    const plain = (environment.NO_COLOR ?? "") !== "" || environment.TERM === "dumb";
-    this.colours = this.isTerminal && !plain;
   }
 
   /** The terminal's width. Redirected output is never truncated. */
@@ -116,8 +113,7 @@ export class Screen {
     const parts = line.map((part) => {
       if (typeof part === "string") return escapeControls(part);
       const text = escapeControls(part.text);
-      if (!this.colours || part.colour === undefined) return text;
-      return `\u001b[${COLOURS[part.colour]}m${text}\u001b[0m`;
+      return part.colour ? styleText(part.colour, text, { stream: this.output }) : text;
     });
     return parts.join("");
   }
