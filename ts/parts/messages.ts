@@ -252,9 +252,8 @@ export async function openMessages(
   const unflushed = { durability: "buffered" } as const;
   const messages = await withKv(options, async (kv) => {
     const keyspace = await kv.openKeyspace(name, messagesModule, null, options.policy, unflushed);
-    const byName = allPeers.get(kv) ?? new Map<string, Peers>();
-    const peers = byName.get(name) ?? new Peers();
-    allPeers.set(kv, byName.set(name, peers));
+    const byName = allPeers.getOrInsertComputed(kv, () => new Map());
+    const peers = byName.getOrInsertComputed(name, () => new Peers());
     return new Messages(keyspace, onGap, peers);
   });
   await messages.open();

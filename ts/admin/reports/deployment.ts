@@ -56,9 +56,8 @@ export function deploymentFindings(
   for (const [node, report] of [...reports].sort(([a], [b]) => a - b)) {
     conflict ??= report?.clusterConflict;
     for (const [keyspace, fingerprint] of report?.code ?? []) {
-      const versions = keyspaces.get(keyspace) ?? new Map<string, string[]>();
-      versions.set(fingerprint, [...(versions.get(fingerprint) ?? []), nameOf(node)]);
-      keyspaces.set(keyspace, versions);
+      const versions = keyspaces.getOrInsertComputed(keyspace, () => new Map());
+      versions.getOrInsert(fingerprint, []).push(nameOf(node));
     }
   }
   return {

@@ -39,9 +39,7 @@ export class ShardSurvey {
     const byNode = new Map<number, number[]>();
     for (const [group, node] of leaders) {
       if (node === 0) continue;
-      const groups = byNode.get(node);
-      if (groups === undefined) byNode.set(node, [group]);
-      else groups.push(group);
+      byNode.getOrInsert(node, []).push(group);
     }
     const found = new Map<number, SurveyedShard>();
     const one = async ([node, groups]: [number, number[]]) => {

@@ -63,10 +63,8 @@ export class ReadWaitQueues {
   ): Promise<void> {
     if (place.queue !== awaited.name) this.leave(place);
     const queue = this.queues.get(awaited.name) ?? this.open(awaited);
-    const turn = new Promise<void>((resolve) => {
-      queue.newest = resolve;
-    });
-    const wake = queue.newest;
+    const { promise: turn, resolve: wake } = Promise.withResolvers<void>();
+    queue.newest = wake;
     queue.waiting.add(wake);
     place.queue = queue.name;
     place.wake = wake;

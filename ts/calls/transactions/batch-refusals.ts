@@ -173,9 +173,7 @@ export class BatchRefusals<M extends Member> implements Expected<M> {
     for (const [at, merged] of keys.entries()) {
       for (const { member, key, from } of this.parts.get(merged) ?? []) {
         if (key.operations.length === 0) continue;
-        const own = ranges.get(member) ?? [];
-        own.push([at, from, from + key.operations.length]);
-        ranges.set(member, own);
+        ranges.getOrInsert(member, []).push([at, from, from + key.operations.length]);
       }
     }
     return ranges;

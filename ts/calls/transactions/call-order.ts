@@ -59,7 +59,7 @@ export class Ticket {
   /** Set while later transactions may join its next attempt: the groups that it needs, or not. */
   offer: ReadonlyMap<number, boolean> | undefined;
   private onChange: (() => void) | undefined;
-  private leaving: { readonly promise: Promise<void>; readonly resolve: () => void } | undefined;
+  private leaving: PromiseWithResolvers<void> | undefined;
   private readonly unlink: (link: Link) => void;
 
   constructor(number: number, unlink: (link: Link) => void) {
@@ -87,13 +87,7 @@ export class Ticket {
 
   /** Resolves at `leave`. */
   get left(): Promise<void> {
-    if (this.leaving === undefined) {
-      let resolve = (): void => undefined;
-      const promise = new Promise<void>((given) => {
-        resolve = given;
-      });
-      this.leaving = { promise, resolve };
-    }
+    this.leaving ??= Promise.withResolvers<void>();
     return this.leaving.promise;
   }
 
@@ -163,20 +157,17 @@ export class CallOrder {
 
   /** Makes later writes in a range wait. Returns an idempotent function that releases them. */
   holdRange(keyspace: string, range: HashRange): () => void {
-    const barriers = this.barriers.get(keyspace) ?? new Map<string, Barrier>();
+    const barriers = this.barriers.getOrInsertComputed(keyspace, () => new Map());
     const name = `${range.start} ${range.end}`;
-    const barrier = barriers.get(name) ?? { range, holds: 0, released: Promise.resolve() };
-    this.barriers.set(keyspace, barriers.set(name, barrier));
+    const barrier = barriers.getOrInsert(name, { range, holds: 0, released: Promise.resolve() });
     barrier.holds++;
-    let resolve: (() => void) | undefined;
-    const released = new Promise<void>((given) => {
-      resolve = given;
-    });
+    const { promise: released, resolve } = Promise.withResolvers<void>();
     barrier.released = barrier.released.then(() => released);
+    let isHeld = true;
     return () => {
-      if (resolve === undefined) return;
+      if (!isHeld) return;
+      isHeld = false;
       resolve();
-      resolve = undefined;
       if (--barrier.holds === 0) barriers.delete(name);
       if (barriers.size === 0) this.barriers.delete(keyspace);
     };

@@ -68,12 +68,9 @@ export class TransactionChannel {
     request: TransactionRequest,
     bytes: number,
   ): Promise<TransactionReply> {
-    let link = this.links.get(node);
-    if (link === undefined) {
-      link = new Link(this.calls, node, this.onUnresponsive, () => this.links.delete(node));
-      this.links.set(node, link);
-    }
-    return link.send([++this.lastId, group, request], bytes);
+    const open = () =>
+      new Link(this.calls, node, this.onUnresponsive, () => this.links.delete(node));
+    return this.links.getOrInsertComputed(node, open).send([++this.lastId, group, request], bytes);
   }
 
   private receive({ requests, inquiries }: RpcMessage, caller: Caller): Promise<Answered[]> {
@@ -82,8 +79,7 @@ export class TransactionChannel {
     const name = `${caller.node}/${caller.incarnation}`;
     // A late flush reports an idle mailbox again, when it may already have a successor.
     const onIdle = () => this.mailboxes.get(name) === mailbox && this.mailboxes.delete(name);
-    const mailbox: Mailbox = this.mailboxes.get(name) ?? new Mailbox(onIdle);
-    this.mailboxes.set(name, mailbox);
+    const mailbox: Mailbox = this.mailboxes.getOrInsertComputed(name, () => new Mailbox(onIdle));
     for (const [id, group, request] of requests) {
       const reply = mailbox.isFull ? Promise.resolve(BUSY) : this.serve(group, request, caller);
       mailbox.expect(id, reply);

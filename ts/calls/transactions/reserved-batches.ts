@@ -107,10 +107,7 @@ export class ReservedBatches {
 
   /** Resolves when the callback may run. The caller must call `leave` afterwards. */
   async enter(keys: readonly PlannedKey[], history: AttemptHistory): Promise<QueuedCallback> {
-    let onAdmitted = (): void => undefined;
-    const admitted = new Promise<void>((resolve) => {
-      onAdmitted = resolve;
-    });
+    const { promise: admitted, resolve: onAdmitted } = Promise.withResolvers<void>();
     const callback = new QueuedCallback(keys, history, onAdmitted);
     if (history.isAlone) void this.run([callback], TimeLimit.shared([history.limit]));
     else this.batcher.add(callback);

@@ -169,9 +169,7 @@ export class FeedBatch {
       if (this.bytes[at] !== CHANGED) continue;
       const prefix = prefixOf(readKey(new Reader(this.bytes, at + HEAD_BYTES + 8)), length);
       if (prefix === undefined) continue;
-      const positions = index.get(prefix);
-      if (positions === undefined) index.set(prefix, [position]);
-      else positions.push(position);
+      index.getOrInsert(prefix, []).push(position);
     }
     this.prefixIndexes.set(length, index);
     return index;

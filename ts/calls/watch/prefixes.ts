@@ -44,9 +44,8 @@ export class PrefixSubscribers<Subscriber> {
   add(subscriber: Subscriber, prefix: KeyPrefix): void {
     this.prefixes.set(subscriber, prefix);
     const { length, identity } = prefix;
-    const byIdentity = this.byLength.get(length) ?? new Map<KeyIdentity, Set<Subscriber>>();
-    byIdentity.set(identity, (byIdentity.get(identity) ?? new Set<Subscriber>()).add(subscriber));
-    this.byLength.set(length, byIdentity);
+    const byIdentity = this.byLength.getOrInsertComputed(length, () => new Map());
+    byIdentity.getOrInsertComputed(identity, () => new Set()).add(subscriber);
     this.ranges = widened(this.ranges, prefix);
   }
 

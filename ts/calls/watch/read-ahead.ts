@@ -114,12 +114,10 @@ const copies = new WeakMap<ChangedKey, ChangedKey>();
 
 function detached(change: ChangedKey): ChangedKey {
   const { key, before, after } = change;
-  const copy = copies.get(change) ?? {
+  return copies.getOrInsertComputed(change, () => ({
     ...change,
     key: hasByteArray(key) ? withOwnBytes(key) : key,
     before: before && new Uint8Array(before),
     after: after && new Uint8Array(after),
-  };
-  copies.set(change, copy);
-  return copy;
+  }));
 }

@@ -70,9 +70,7 @@ export class RecentSpans {
 
   /** Adds a span, which must follow the cached spans of its group. */
   add(span: Span): void {
-    const spans = this.groups.get(span.group) ?? [];
-    this.groups.set(span.group, spans);
-    spans.push(span);
+    this.groups.getOrInsert(span.group, []).push(span);
     this.all.add(span);
     this.bytes += bytesOf(span);
     for (const oldest of this.all) {

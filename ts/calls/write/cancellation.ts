@@ -129,9 +129,7 @@ export class AbandonedRequests {
   private nextCleanup = 0;
 
   add(state: SlowRequest): void {
-    const others = this.byKey.get(state.lane);
-    if (others === undefined) this.byKey.set(state.lane, [state.request]);
-    else others.push(state.request);
+    this.byKey.getOrInsert(state.lane, []).push(state.request);
   }
 
   /** Drops the requests below `acknowledged`, which no shard expects any more. */

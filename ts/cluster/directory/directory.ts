@@ -207,8 +207,7 @@ function setIndexes(
 function report(state: DirectoryState, { now, shards }: Report): Outcome {
   const byKeyspace = new Map<string, Map<string, ReportedShard>>();
   for (const reported of shards) {
-    const known = byKeyspace.get(reported.keyspace) ?? new Map<string, ReportedShard>();
-    byKeyspace.set(reported.keyspace, known.set(reported.name, reported));
+    byKeyspace.getOrInsertComputed(reported.keyspace, () => new Map()).set(reported.name, reported);
   }
   const taken: string[] = [];
   let keyspaces: Map<string, KeyspaceEntry> | undefined;

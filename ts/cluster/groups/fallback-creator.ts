@@ -57,8 +57,7 @@ export class FallbackCreator {
       this.forget(id);
       return;
     }
-    const wait = this.waits.get(id) ?? { turns: 0, isOver: false };
-    this.waits.set(id, wait);
+    const wait = this.waits.getOrInsertComputed(id, () => ({ turns: 0, isOver: false }));
     const ahead = members.slice(0, position).filter(this.isReachable);
     wait.isOver ||= wait.turns >= ahead.length + extra;
     if (wait.isOver) return;

@@ -1,14 +1,9 @@
 /** Per-group waits with a timeout. */
 import { ENDED, withinDeadline } from "../../base/flow/deadline.ts";
 
-interface Waiter<T> {
-  readonly resolve: (value: T) => void;
-  readonly reject: (error: unknown) => void;
-}
-
 /** Promises, keyed by group id, that wait for a condition such as "has a leader". */
 export class Waiters<T> {
-  private readonly waiting = new Map<number, Set<Waiter<T>>>();
+  private readonly waiting = new Map<number, Set<PromiseWithResolvers<T>>>();
   private ended: Error | undefined;
 
   /** The groups that have waiters. */
@@ -19,14 +14,10 @@ export class Waiters<T> {
   /** Waits for `resolve(group)`. Rejects with `timeoutError()` after `timeoutMs`. */
   async wait(group: number, timeoutMs: number, timeoutError: () => unknown): Promise<T> {
     if (this.ended !== undefined) throw this.ended;
-    const waiters = this.waiting.get(group) ?? new Set();
-    this.waiting.set(group, waiters);
-    let waiter!: Waiter<T>;
-    const settled = new Promise<T>((resolve, reject) => {
-      waiter = { resolve, reject };
-    });
+    const waiters = this.waiting.getOrInsertComputed(group, () => new Set());
+    const waiter = Promise.withResolvers<T>();
     waiters.add(waiter);
-    const outcome = await withinDeadline(settled, timeoutMs);
+    const outcome = await withinDeadline(waiter.promise, timeoutMs);
     if (outcome !== ENDED) return outcome;
     waiters.delete(waiter);
     if (waiters.size === 0 && this.waiting.get(group) === waiters) this.waiting.delete(group);
@@ -49,7 +40,7 @@ export class Waiters<T> {
     for (const group of this.groups) this.reject(group, error);
   }
 
-  private take(group: number): Iterable<Waiter<T>> {
+  private take(group: number): Iterable<PromiseWithResolvers<T>> {
     const waiters = this.waiting.get(group) ?? new Set();
     this.waiting.delete(group);
     return waiters;

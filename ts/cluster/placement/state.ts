@@ -161,12 +161,7 @@ export function purgeDelay({ inMemory }: FleetNode, window: number): number {
 /** Whether a node has bound a module. */
 export function hasModule({ modules }: FleetNode, module: string): boolean {
   if (module === FLEET_NAME) return true;
-  let bound = modulesOf.get(modules);
-  if (bound === undefined) {
-    bound = new Set(modules);
-    modulesOf.set(modules, bound);
-  }
-  return bound.has(module);
+  return modulesOf.getOrInsertComputed(modules, () => new Set(modules)).has(module);
 }
 
 /** Whether any node, reachable or not, has bound a module. */

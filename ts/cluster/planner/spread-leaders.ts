@@ -21,9 +21,7 @@ export function spreadingRound(
   for (const group of state.groups.values()) {
     const { keyspace } = group.settings;
     if (keyspace === undefined || group.state !== "active" || isAutomatic(`${keyspace}`)) continue;
-    const shards = keyspaces.get(group.module) ?? [];
-    keyspaces.set(group.module, shards);
-    shards.push(group);
+    keyspaces.getOrInsert(group.module, []).push(group);
   }
   return [...keyspaces].flatMap(([module, shards]) => spread(state, module, shards));
 }

@@ -259,8 +259,7 @@ export class GroupRecovery {
     for (const [node, holdings] of answers) {
       if (holdings !== undefined) answered.add(node);
       for (const [group, holding] of (holdings ?? []) as ReplicaReports) {
-        const held = byGroup.get(group) ?? new Map();
-        byGroup.set(group, held.set(node, holding));
+        byGroup.getOrInsertComputed(group, () => new Map()).set(node, holding);
       }
     }
     return { fleet, byGroup, asked, answered };

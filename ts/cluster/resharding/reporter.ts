@@ -172,15 +172,14 @@ export class StatisticsReporter {
    */
   private count(shard: ShardSample, most: number): ReportState {
     const { name, end, load } = shard;
-    const known = this.shards.get(name) ?? {
+    const known = this.shards.getOrInsertComputed(name, () => ({
       accepted: null,
       isAboveThreshold: false,
       carried: 0,
       end,
       isPartial: true,
       previous: most && Math.min(this.ports.recorded(shard)?.load ?? 0, most),
-    };
-    this.shards.set(name, known);
+    }));
     known.carried += load;
     if (end < known.end) {
       const previous = Math.min(Math.max(known.carried, known.previous), most);

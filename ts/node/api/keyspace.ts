@@ -356,8 +356,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    */
   async *keys(): AsyncGenerator<K & Key, void, undefined> {
     // One span covers the iteration, like that of a database cursor.
-    let [end, fail] = [() => {}, (_error: unknown) => {}];
-    const ended = new Promise<void>((...settle) => ([end, fail] = settle));
+    const { promise: ended, resolve: end, reject: fail } = Promise.withResolvers<void>();
     const span = this.traced(QUERY_TRACES, "keys", DEFAULT_CALL, () => ended).catch(() => {});
     try {
       const service = await this.endpoint.access();

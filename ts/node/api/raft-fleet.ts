@@ -192,9 +192,7 @@ export class RaftFleetFunctions {
     const zones = new Map<string, string[]>();
     for (const { name, zone, state } of core.fleet.nodes.values()) {
       if (state !== "active") continue;
-      const names = zones.get(zone) ?? [];
-      zones.set(zone, names);
-      names.push(name);
+      zones.getOrInsert(zone, []).push(name);
     }
     return Object.fromEntries(zones);
   }

@@ -123,12 +123,9 @@ export class ClusterFeatures {
   }
 
   private enableOnce(level: number): Promise<void> {
-    let attempt = this.enabling.get(level);
-    if (attempt === undefined) {
-      attempt = this.enable(level).finally(() => this.enabling.delete(level));
-      this.enabling.set(level, attempt);
-    }
-    return attempt;
+    return this.enabling.getOrInsertComputed(level, () =>
+      this.enable(level).finally(() => this.enabling.delete(level)),
+    );
   }
 
   private async enable(level: number): Promise<void> {

@@ -45,9 +45,7 @@ const feeds = new WeakMap<Core, NodeFeeds>();
 
 /** The ports for watching a keyspace on a node. */
 export function feedPorts(core: Core, keyspaces: LocalKeyspaces, keyspace: string): FeedPorts {
-  const known = feeds.get(core) ?? new NodeFeeds(core, keyspaces);
-  feeds.set(core, known);
-  return known.of(keyspace);
+  return feeds.getOrInsertComputed(core, () => new NodeFeeds(core, keyspaces)).of(keyspace);
 }
 
 /** Holds a process's writes to the shards of some hashes, or of all, while a watch starts. */
@@ -181,8 +179,9 @@ class NodeFeeds {
     if (local !== null && isCaughtUp) return local;
     // Watches that start together share a request. A later one must not get an older reply.
     if (this.heads.size === 0) queueMicrotask(() => this.heads.clear());
-    const asked = this.heads.get(group) ?? this.readFromLeader(group, HEAD, local === null);
-    this.heads.set(group, asked);
+    const asked = this.heads.getOrInsertComputed(group, () =>
+      this.readFromLeader(group, HEAD, local === null),
+    );
     return batchOf(await asked) ?? local;
   }
 

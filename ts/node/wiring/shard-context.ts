@@ -52,11 +52,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
 /** Memoizes a factory per node. */
 function perNode<T>(make: (core: Core) => T): (core: Core) => T {
   const made = new WeakMap<Core, T>();
-  return (core) => {
-    const one = made.get(core) ?? make(core);
-    made.set(core, one);
-    return one;
-  };
+  return (core) => made.getOrInsertComputed(core, make);
 }
 
 /** The key cache budget shared by all groups that a node leads. */

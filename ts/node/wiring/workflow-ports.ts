@@ -178,8 +178,7 @@ export class NodeWorkflowPorts implements WorkflowPorts {
     const { fleet } = this.core;
     const former = fleet.groups.get(name);
     if (former?.state !== "removing") return;
-    const since = this.awaitedSince.get(former) ?? this.elapsed();
-    this.awaitedSince.set(former, since);
+    const since = this.awaitedSince.getOrInsertComputed(former, () => this.elapsed());
     const isLate = this.elapsed() - since >= UNREACHABLE_AFTER_MS;
     for (const node of former.members) {
       if (isReachable(fleet, node) && !isLate) continue;

@@ -144,8 +144,7 @@ export class Locks {
 
   /** Resolves when the call has the lock or has left the queue. */
   private async waitInQueue(key: string, waiter: Waiter): Promise<void> {
-    const queue = this.queues.get(key) ?? [];
-    this.queues.set(key, queue);
+    const queue = this.queues.getOrInsert(key, []);
     if (queue.push(waiter) === 1) waiter.promote();
     let leaving: Promise<void> | undefined;
     try {

@@ -169,8 +169,7 @@ export class Host {
 
   /** Calls back at the group's next leader change. Returns a function that unsubscribes. */
   onceLeaderChanged(group: number, callback: () => void): () => void {
-    const waiting = this.leaderWaits.get(group) ?? new Set();
-    this.leaderWaits.set(group, waiting);
+    const waiting = this.leaderWaits.getOrInsertComputed(group, () => new Set());
     waiting.add(callback);
     return () => {
       waiting.delete(callback);

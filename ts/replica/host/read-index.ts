@@ -81,12 +81,7 @@ export class ReadIndexRounds {
 }
 
 function newRound(number: number): Round {
-  let resolve: () => void = () => undefined;
-  let reject: (error: unknown) => void = () => undefined;
-  const done = new Promise<void>((resolveIt, rejectIt) => {
-    resolve = resolveIt;
-    reject = rejectIt;
-  });
+  const { promise: done, resolve, reject } = Promise.withResolvers<void>();
   // All reads may have timed out before the rejection.
   done.catch(() => undefined);
   return { number, done, resolve, reject };

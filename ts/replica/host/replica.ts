@@ -433,12 +433,7 @@ class ApplyWaiters {
     const last = this.waiting.at(-1);
     // Concurrent reads share one promise.
     if (last?.index === index) return last.promise;
-    let resolve: () => void = () => undefined;
-    let reject: (error: unknown) => void = () => undefined;
-    const promise = new Promise<void>((resolveIt, rejectIt) => {
-      resolve = resolveIt;
-      reject = rejectIt;
-    });
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
     // The reads may have timed out before the rejection.
     promise.catch(() => undefined);
     this.waiting.push({ index, promise, resolve, reject });

@@ -64,9 +64,7 @@ export class HookView {
   }
 
   private historyOf(map: WatchedMap): MapHistory {
-    const history = this.histories.get(map) ?? new MapHistory(map);
-    this.histories.set(map, history);
-    return history;
+    return this.histories.getOrInsertComputed(map, () => new MapHistory(map));
   }
 
   private get isCopied(): boolean {

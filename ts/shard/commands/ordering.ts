@@ -17,8 +17,7 @@ export class AwaitedRetries {
   /** Records a rejected command. */
   add({ sender, request }: Call): void {
     if (!this.bySender.has(sender)) this.dropForgotten();
-    const others = this.bySender.get(sender) ?? new RequestHeap();
-    this.bySender.set(sender, others);
+    const others = this.bySender.getOrInsertComputed(sender, () => new RequestHeap());
     others.add(request, null);
   }
 

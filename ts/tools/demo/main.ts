@@ -3,7 +3,7 @@
  * it is writing, and restarts it.
  */
 import { fork } from "node:child_process";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempDisposableSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -38,16 +38,12 @@ function runChild(directory: string, killAfter: number): Promise<{ acknowledged:
 }
 
 async function main(): Promise<void> {
-  const directory = mkdtempSync(join(tmpdir(), "raft-kv-"));
-  try {
-    print("raft-kv: the README example, with a log in a scratch directory\n");
-    const first = await runChild(directory, KILL_AFTER);
-    print(`\n  -- killed with SIGKILL after ${first.acknowledged} acknowledged writes --\n`);
-    await runChild(directory, Number.POSITIVE_INFINITY);
-    print("\nDone. The same few lines are in README.md; put them into your own service.");
-  } finally {
-    rmSync(directory, { recursive: true, force: true });
-  }
+  using scratch = mkdtempDisposableSync(join(tmpdir(), "raft-kv-"));
+  print("raft-kv: the README example, with a log in a scratch directory\n");
+  const first = await runChild(scratch.path, KILL_AFTER);
+  print(`\n  -- killed with SIGKILL after ${first.acknowledged} acknowledged writes --\n`);
+  await runChild(scratch.path, Number.POSITIVE_INFINITY);
+  print("\nDone. The same few lines are in README.md; put them into your own service.");
 }
 
 if (process.argv[2] === "--child") {

@@ -13,12 +13,6 @@ const WORK_MS_MAX = 10_000;
 /** An event loop that delays this many renewals in a row is slow, rather than briefly stalled. */
 const LATE_RENEWALS = 3;
 
-interface Pending {
-  readonly result: Promise<unknown>;
-  readonly resolve: (result: unknown) => void;
-  readonly reject: (error: unknown) => void;
-}
-
 /**
  * Runs this process's work on the archive in call order, during turns that the head grants in
  * request order. No move therefore loses a race, and no caller starves.
@@ -29,7 +23,7 @@ interface Pending {
 export class ArchiveLock {
   private readonly connection: QueueConnection;
   private readonly process = randomUUID();
-  private readonly pending = new Map<() => Promise<unknown>, Pending>();
+  private readonly pending = new Map<() => Promise<unknown>, PromiseWithResolvers<unknown>>();
   private isRunning = false;
   /** Twice the duration of the last turn's work. Work that takes longer may be stuck. */
   private allowedMs = 0;
@@ -44,10 +38,9 @@ export class ArchiveLock {
    * `work` must make a bounded number of moves, and must not wait for `run`.
    */
   run<Result>(work: () => Promise<Result>): Promise<Result> {
-    const pending = this.pending.get(work) ?? newPending();
-    this.pending.set(work, pending);
+    const pending = this.pending.getOrInsertComputed(work, () => Promise.withResolvers());
     if (!this.isRunning) void this.runAll();
-    return pending.result as Promise<Result>;
+    return pending.promise as Promise<Result>;
   }
 
   private async runAll(): Promise<void> {
@@ -117,12 +110,4 @@ export class ArchiveLock {
   private request(duration: number): Promise<number | null> {
     return this.connection.command({ type: "expire", turn: { process: this.process, duration } });
   }
-}
-
-function newPending(): Pending {
-  let settle!: Omit<Pending, "result">;
-  const result = new Promise((resolve, reject) => {
-    settle = { resolve, reject };
-  });
-  return { result, ...settle };
 }

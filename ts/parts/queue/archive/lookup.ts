@@ -154,9 +154,7 @@ export class JobLookup {
     };
     const reads = keys.map((key) => {
       const name = key.join();
-      const shared = this.wanted.get(name) ?? read(name, key);
-      this.wanted.set(name, shared);
-      return shared;
+      return this.wanted.getOrInsertComputed(name, () => read(name, key));
     });
     return Promise.all(reads);
   }

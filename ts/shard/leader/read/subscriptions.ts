@@ -59,9 +59,7 @@ export class Subscriptions {
     byHash.delete(hash);
     if (updates.size === 0) atTickEnd(() => this.send());
     for (const node of subscription.keys()) {
-      const hashes = updates.get(node) ?? [];
-      hashes.push(hash);
-      updates.set(node, hashes);
+      updates.getOrInsert(node, []).push(hash);
     }
   }
 

@@ -226,9 +226,7 @@ export class Evaluator {
   ): void {
     const change = termChangeOf(this.context.unique, key, since, place);
     if (change === null) return;
-    const changes = termChanges.get(key) ?? [];
-    changes.push(change);
-    termChanges.set(key, changes);
+    termChanges.getOrInsert(key, []).push(change);
   }
 
   /** Returns the operation that was refused, or the failure of the whole request, or `null`. */

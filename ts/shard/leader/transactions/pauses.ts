@@ -35,10 +35,7 @@ export class Pauses {
 
   /** Starts a pause that ends by itself after `milliseconds`. */
   begin(kind: PauseKind, milliseconds: number): Pause {
-    let settle: ActivePause["settle"] = () => undefined;
-    const drained = new Promise<boolean>((resolve) => {
-      settle = resolve;
-    });
+    const { promise: drained, resolve: settle } = Promise.withResolvers<boolean>();
     const release = () => this.end(pause);
     const pause = { kind, settle, timer: setTimeout(release, milliseconds).unref() };
     this.active.add(pause);

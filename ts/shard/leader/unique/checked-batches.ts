@@ -156,8 +156,7 @@ export class CheckedBatches {
     const unions = new Map<TermRefusals, TermRefusals>([[refusals, refusals]]);
     for (const call of batch) {
       const earlier = this.blamed.get(call) ?? refusals;
-      const union = unions.get(earlier) ?? new Map([...earlier, ...refusals]);
-      unions.set(earlier, union);
+      const union = unions.getOrInsertComputed(earlier, () => new Map([...earlier, ...refusals]));
       this.blamed.set(call, union);
     }
     return true;

@@ -128,8 +128,7 @@ export class TestClock {
    * Returns an entry's offset. `position` combines its term and index into one increasing number.
    */
   private offsetAt(group: number, position: number): number {
-    const offsets = this.groups.get(group) ?? { last: -1, moves: [] };
-    this.groups.set(group, offsets);
+    const offsets = this.groups.getOrInsertComputed(group, () => ({ last: -1, moves: [] }));
     const { moves, last } = offsets;
     if (position <= last) return moves.findLast(({ from }) => from <= position)?.ahead ?? 0;
     offsets.last = position;

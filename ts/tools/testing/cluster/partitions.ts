@@ -13,8 +13,7 @@ export class Partitions {
   /** Blocks all links from `from` to `to`. */
   block(from: readonly ClusterNode[], to: readonly ClusterNode[]): void {
     for (const node of from) {
-      const unreached = this.unreached.get(node) ?? new Set();
-      this.unreached.set(node, unreached);
+      const unreached = this.unreached.getOrInsertComputed(node, () => new Set());
       for (const other of to) if (other !== node) unreached.add(other);
     }
   }

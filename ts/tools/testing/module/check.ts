@@ -352,12 +352,7 @@ class ModuleCheck {
 
   private entryOf(key: unknown): Entry {
     const identity = keyIdentity(key as Key);
-    let entry = this.entries.get(identity);
-    if (entry === undefined) {
-      entry = { key: storedKey(key), ...NO_VALUE };
-      this.entries.set(identity, entry);
-    }
-    return entry;
+    return this.entries.getOrInsertComputed(identity, () => ({ key: storedKey(key), ...NO_VALUE }));
   }
 
   private checkKey(called: CallKind, step: Step, entry: Entry): void {
