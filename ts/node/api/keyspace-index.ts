@@ -19,20 +19,9 @@ import {
   type ListEntry,
   type ListPage,
   type ListPlan,
-  type SelectionPlan,
 } from "../../config/options/list-options.ts";
 import type { IndexStatus } from "../keyspaces/declared-indexes.ts";
-import type { MergedPage } from "../keyspaces/listing.ts";
-
-/** @internal How a keyspace's handle reads. */
-export interface IndexReads {
-  readonly keyspace: string;
-  page(plan: ListPlan): Promise<MergedPage>;
-  /** Reports the exceptions of `plan` during iteration. */
-  pages(plan: () => ListPlan): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined>;
-  count(plan: SelectionPlan): Promise<number>;
-  status(): Promise<IndexStatus>;
-}
+import type { KeyspaceScans } from "./keyspace-scans.ts";
 
 const ONE_ARRAY = "Pass several terms as one array.";
 
@@ -45,12 +34,12 @@ const ONE_ARRAY = "Pass several terms as one array.";
 export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = ExactTerms<Terms>> {
   /** The index's name. */
   readonly name: string;
-  private readonly reads: IndexReads;
+  private readonly scans: KeyspaceScans;
 
   /** @internal Created by `Keyspace.index`. */
-  constructor(name: string, reads: IndexReads) {
+  constructor(name: string, scans: KeyspaceScans) {
     this.name = name;
-    this.reads = reads;
+    this.scans = scans;
   }
 
   /**
@@ -75,7 +64,7 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
   ): Promise<ListEntry<K, QueryRet> | undefined>;
   async get(...args: unknown[]): Promise<ListEntry<unknown, unknown> | undefined> {
     try {
-      const { name, reads } = this;
+      const { name, scans } = this;
       const [terms, options = {}] = args;
       checkIndexName(name);
       checkOptions(options, ["query", ...CALL_OPTION_NAMES], "option", ONE_ARRAY);
@@ -85,9 +74,9 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
         prefix,
         limit: 1,
       }));
-      const plan = checkListOptions(reads.keyspace, given as never, "page", name);
+      const plan = checkListOptions(scans.name, given as never, "page", name);
       const index = { name, terms: prefix.length, isExact: true } as const;
-      return (await reads.page({ ...plan, index })).entries[0];
+      return (await scans.readPage({ ...plan, index })).entries[0];
     } catch (error) {
       return refuse(error);
     }
@@ -114,7 +103,7 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
   async list(...args: unknown[]): Promise<ListPage<unknown, unknown>> {
     try {
       const plan = this.plan("list", args);
-      const { entries, resume } = await this.reads.page(plan);
+      const { entries, resume } = await this.scans.readPage(plan);
       return resume === null ? { entries } : { entries, cursor: cursorOf(plan, resume) };
     } catch (error) {
       return refuse(error);
@@ -136,7 +125,7 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
     options: IndexListOptions<Terms> & { readonly query: Query },
   ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
   entries(...args: unknown[]): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
-    return this.reads.pages(() => this.plan("entries", args));
+    return this.scans.iterate(() => this.plan("entries", args));
   }
 
   /**
@@ -149,7 +138,7 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
   count(options?: IndexRangeOptions<Terms>): Promise<number>;
   async count(...args: unknown[]): Promise<number> {
     try {
-      return await this.reads.count(checkCountOptions(this.optionsOf(args), this.name));
+      return await this.scans.select("count", checkCountOptions(this.optionsOf(args), this.name));
     } catch (error) {
       return refuse(error);
     }
@@ -162,12 +151,12 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
    */
   async status(): Promise<IndexStatus> {
     checkIndexName(this.name);
-    return this.reads.status();
+    return this.scans.indexStatus(this.name);
   }
 
   private plan(method: "list" | "entries", args: readonly unknown[]): ListPlan {
     const extent = method === "list" ? "page" : "iteration";
-    return checkListOptions(this.reads.keyspace, this.optionsOf(args), extent, this.name);
+    return checkListOptions(this.scans.name, this.optionsOf(args), extent, this.name);
   }
 
   private optionsOf(args: readonly unknown[]): object {
@@ -181,7 +170,8 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
   }
 }
 
-const ONE_OBJECT = "Pass the selector and the options as one object.";
+/** @internal The remedy for a second argument to a listing. */
+export const ONE_OBJECT = "Pass the selector and the options as one object.";
 
 guardArguments(KeyspaceIndex, "index", {
   get: { takes: "terms, options", remedy: ONE_ARRAY, isStrict: true },

@@ -5,21 +5,10 @@ import { copyArgument, copyQuery } from "../../base/codec/argument.ts";
 import { copyKey, type Key } from "../../base/codec/key.ts";
 import { copyOptions } from "../../base/copy-options.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { ENDED, within } from "../../base/flow/deadline.ts";
 import { readAll } from "../../base/flow/read-all.ts";
-import { LIST_ENTRIES_MAX } from "../../base/limits.ts";
 import { invalidOption } from "../../base/validation.ts";
-import { guardArguments } from "../../calls/argument-guards.ts";
-import {
-  asError,
-  type CallSettings,
-  callError,
-  DEFAULT_CALL,
-  failingIteration,
-  mayThrow,
-  OWN_CALL,
-  refuse,
-} from "../../calls/call.ts";
+import { failsToIterate, guardArguments, throws } from "../../calls/argument-guards.ts";
+import { type CallSettings, DEFAULT_CALL, mayThrow, refuse } from "../../calls/call.ts";
 import {
   type BackgroundWait,
   backgroundInterval,
@@ -34,46 +23,32 @@ import {
   resolveCallOptions,
   resolveCommandOptions,
 } from "../../config/options/call-options.ts";
-import { checkKeyspaceName } from "../../config/options/checks.ts";
 import {
   type BulkCommandOptions,
   type ClearOptions,
-  checkBulkOptions,
   checkClearArguments,
   checkCountOptions,
   checkListOptions,
   cursorOf,
   type KeyRangeOptions,
-  LIST_ENTRIES_DEFAULT,
   type ListEntry,
   type ListOptions,
   type ListPage,
-  type ListPlan,
-  resumedAt,
-  type SelectionPlan,
 } from "../../config/options/list-options.ts";
 import { checkWait, type WaitOptions } from "../../config/options/wait-options.ts";
 import { checkWatchOptions, type WatchOptions } from "../../config/options/watch-options.ts";
 import { CachedKey } from "../../shard/cache/cached-key.ts";
 import type { NativeShard } from "../../shard/leader/native-shard.ts";
-import type { ClientConnection } from "../client/connection.ts";
 import { checkCall, type DelayCloseOptions } from "../close-delays.ts";
 import type { LookupLimit } from "../core/lookups.ts";
-import type { MergedPage } from "../keyspaces/listing.ts";
 import type { LocalKeyspace } from "../keyspaces/local-keyspace.ts";
-import type { Gateway } from "../keyspaces/local-keyspaces.ts";
-import { continueAfter, keyspaceLookup, limitOf, routesLookup } from "../keyspaces/name-lookups.ts";
-import type { NodeLifecycle } from "../lifecycle.ts";
-import { type CallTrace, type CallTraces, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
+import { routesLookup } from "../keyspaces/name-lookups.ts";
+import { type CallTrace, COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { failingPorts, feedPorts, holdWrites } from "../wiring/feed-ports.ts";
-import { KEYSPACE_GUARDS } from "./guards.ts";
-import { KeyspaceIndex } from "./keyspace-index.ts";
+import { KeyspaceIndex, ONE_OBJECT } from "./keyspace-index.ts";
+import { KeyspaceResolver, type NodeOrClient } from "./keyspace-resolver.ts";
+import { KeyspaceScans } from "./keyspace-scans.ts";
 import type { IndexesOf, IndexOf, SelectedKey } from "./keyspace-types.ts";
-
-/** The node or client that the API acts on. */
-export type NodeOrClient = NodeLifecycle | ClientConnection;
-
-type Entries = AsyncGenerator<ListEntry<unknown, unknown>, void, undefined>;
 
 const DURABILITY_RANK = { memory: 0, buffered: 1, fsync: 2 } as const;
 
@@ -88,13 +63,15 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   /** The keyspace's name. */
   readonly name: string;
   private readonly endpoint: NodeOrClient;
-  private local: LocalKeyspace | undefined;
-  private owner: object | undefined;
+  private readonly resolver: KeyspaceResolver;
+  private readonly scans: KeyspaceScans;
 
   /** @internal Created by `openKeyspace`, `registerKeyspace` and `bindKeyspace`. */
   constructor(name: string, endpoint: NodeOrClient) {
     this.name = name;
     this.endpoint = endpoint;
+    this.resolver = new KeyspaceResolver(name, endpoint);
+    this.scans = new KeyspaceScans(this.resolver, (call) => this.scanning(call));
   }
 
   /**
@@ -195,10 +172,10 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   ): Promise<QueryRet | undefined> {
     try {
       const plan = checkWait(condition, options);
-      this.findIfKnown()?.checks?.queries.check(arg);
+      this.resolver.findIfKnown()?.checks?.queries.check(arg);
       const [ownKey, argument] = [copyKey(key), copyQuery(arg)];
-      return this.afterLookup(plan.call, () => {
-        this.find().checks?.queries.check(argument);
+      return this.resolver.afterLookup(plan.call, () => {
+        this.resolver.find().checks?.queries.check(argument);
         return waitFor((round) => this.queryForWait(round, ownKey, argument, plan.call), plan);
       });
     } catch (error) {
@@ -214,11 +191,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   ): Promise<QueryRet | undefined> {
     const call = resolveCallOptions({ signal });
     const interval = (answer: QueryRet | undefined) => {
-      const longest = backgroundInterval(this.find().number);
+      const longest = backgroundInterval(this.resolver.find().number);
       return Math.min(longest, validFor?.(answer) ?? longest);
     };
     const ask = (round: WaitRound) => this.queryForWait(round, key as Key, arg, call);
-    return this.afterLookup(call, () =>
+    return this.resolver.afterLookup(call, () =>
       waitFor(ask, { ...plan, call, interval, scope, isIdle: true }),
     );
   }
@@ -230,7 +207,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     call: CallSettings,
   ): Promise<QueryRet | undefined> {
     const ask = (it: CallSettings) =>
-      this.find().queries.awaiting(key, arg, it, round) as Promise<QueryRet | undefined>;
+      this.resolver.find().queries.awaiting(key, arg, it, round) as Promise<QueryRet | undefined>;
     return QUERY_TRACES.hasSubscribers
       ? QUERY_TRACES.run(this.trace("waitFor", key, arg), call, ask)
       : ask(call);
@@ -259,16 +236,9 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     );
   }
 
-  /** Lets a write of many keys wait as `sendInOrder` does. What it waits for has a timeout. */
-  private async afterEarlierCalls({ signal }: CallSettings): Promise<void> {
-    const earlier = this.endpoint.order.afterKeyspace(this.name);
-    if (earlier === undefined || (await within(earlier, undefined, signal)) !== ENDED) return;
-    throw callError("ABORTED", "not applied", { keyspace: this.name });
-  }
-
   private send(key: K, arg: Command, call: CallSettings, isLookedUp = false): Promise<Ret> {
     try {
-      const local = isLookedUp ? this.find() : this.findIfKnown();
+      const local = isLookedUp ? this.resolver.find() : this.resolver.findIfKnown();
       if (local === undefined) return this.sendLater(key, arg, call);
       const { number, checks } = local;
       checks?.commands.check(arg);
@@ -299,7 +269,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     key: K,
     arg: Query,
     call: CallSettings,
-    local = this.findIfKnown(),
+    local = this.resolver.findIfKnown(),
   ): Promise<QueryRet | undefined> {
     if (local === undefined) return this.queryLater(key, arg, call);
     local.checks?.queries.check(arg);
@@ -309,7 +279,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   private queryLater(key: K, arg: Query, call: CallSettings): Promise<QueryRet | undefined> {
     const [ownKey, argument] = [copyKey(key) as K, copyQuery(arg) as Query];
     return this.callLater("refuseQuery", call, (rest) =>
-      this.sendQuery(ownKey, argument, rest, this.find()),
+      this.sendQuery(ownKey, argument, rest, this.resolver.find()),
     );
   }
 
@@ -325,27 +295,24 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
       isSent = true;
       return answer;
     };
-    return this.afterLookup(call, proceed).catch((error: unknown) =>
-      isSent ? Promise.reject(error) : this.endpoint[refusal](error),
-    );
+    return this.resolver
+      .afterLookup(call, proceed)
+      .catch((error: unknown) => (isSent ? Promise.reject(error) : this.endpoint[refusal](error)));
   }
 
   private trace(operation: string, key: unknown, argument: unknown): CallTrace {
     return this.endpoint.trace(operation, { keyspace: this.name }, key, argument);
   }
 
-  private traced<T>(
-    traces: CallTraces,
-    operation: string,
-    call: CallSettings,
-    make: (call: CallSettings) => Promise<T>,
-  ): Promise<T> {
-    return this.endpoint.traced(traces, operation, { keyspace: this.name }, call, make);
-  }
-
   /** @internal Gives a part's write a span of its own, although it shares a command with others. */
   traceWrite<T>(operation: string, write: () => Promise<T>): Promise<T> {
-    return this.traced(COMMAND_TRACES, operation, DEFAULT_CALL, write);
+    return this.endpoint.traced(
+      COMMAND_TRACES,
+      operation,
+      { keyspace: this.name },
+      DEFAULT_CALL,
+      write,
+    );
   }
 
   /**
@@ -354,25 +321,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * @returns The keys in hash order.
    * @throws `NO_SUCH_KEYSPACE` or `NO_LEADER` during iteration.
    */
-  async *keys(): AsyncGenerator<K & Key, void, undefined> {
-    // One span covers the iteration, like that of a database cursor.
-    const { promise: ended, resolve: end, reject: fail } = Promise.withResolvers<void>();
-    const span = this.traced(QUERY_TRACES, "keys", DEFAULT_CALL, () => ended).catch(() => {});
-    try {
-      const service = await this.endpoint.access();
-      await this.findWithShards(DEFAULT_CALL);
-      yield* service.keys(this.name, this.scanning(OWN_CALL)) as AsyncGenerator<
-        K & Key,
-        void,
-        undefined
-      >;
-    } catch (error) {
-      fail(error);
-      throw error;
-    } finally {
-      end();
-      await span;
-    }
+  keys(): AsyncGenerator<K & Key, void, undefined> {
+    return this.scans.keys() as AsyncGenerator<K & Key, void, undefined>;
   }
 
   /**
@@ -401,7 +351,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   async list(options: object = {}): Promise<ListPage<unknown, unknown>> {
     try {
       const plan = checkListOptions(this.name, options, "page");
-      const { entries, resume } = await this.readPage(plan);
+      const { entries, resume } = await this.scans.readPage(plan);
       return resume === null ? { entries } : { entries, cursor: cursorOf(plan, resume) };
     } catch (error) {
       return refuse(error);
@@ -428,7 +378,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     options: ListOptions<SelectedKey<this>> & { readonly query: Query },
   ): AsyncGenerator<ListEntry<K, QueryRet>, void, undefined>;
   entries(options: object = {}): AsyncGenerator<ListEntry<unknown, unknown>, void, undefined> {
-    return this.iterate(() => checkListOptions(this.name, options, "iteration"));
+    return this.scans.iterate(() => checkListOptions(this.name, options, "iteration"));
   }
 
   /**
@@ -441,68 +391,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     name: Name,
   ): IndexOf<this, K, Query, QueryRet, IndexesOf<this>[Name]>;
   index(name: string): unknown {
-    return new KeyspaceIndex(name, {
-      keyspace: this.name,
-      page: (plan) => this.readPage(plan),
-      pages: (plan) => this.iterate(plan),
-      count: (plan) => this.select("count", plan),
-      status: async () => {
-        const service = await this.endpoint.access();
-        await this.findWithShards(DEFAULT_CALL);
-        return service.indexes.status(this.name, name);
-      },
-    });
-  }
-
-  private iterate(plan: () => ListPlan): Entries {
-    try {
-      return this.pagesFrom(plan());
-    } catch (error) {
-      return failingIteration(error);
-    }
-  }
-
-  private async *pagesFrom(first: ListPlan): Entries {
-    let plan = first;
-    // Pages start small, in case the caller leaves the loop early.
-    for (let [left, size] = [plan.limit, LIST_ENTRIES_DEFAULT]; left > 0; size *= 2) {
-      const limit = Math.min(left, size, LIST_ENTRIES_MAX);
-      const { entries, resume } = await this.readPage({ ...plan, limit });
-      yield* entries;
-      if (resume === null) return;
-      left -= entries.length;
-      plan = resumedAt(plan, resume);
-    }
-  }
-
-  private readPage(plan: ListPlan): Promise<MergedPage> {
-    return this.traced(QUERY_TRACES, "list", plan.call, (call) => this.sendPage({ ...plan, call }));
-  }
-
-  private async sendPage(plan: ListPlan): Promise<MergedPage> {
-    const service = await this.endpoint.access();
-    const call = await this.prepareScan(plan.call);
-    return service.list(this.name, { ...plan, call }).catch((error) => this.listingFailed(error));
-  }
-
-  private async prepareScan(call: CallSettings): Promise<CallSettings> {
-    const gateway = this.initializedGateway();
-    const lookup = routesLookup(gateway, this.name);
-    const rest = await continueAfter(gateway.core, lookup, call, (it) => it);
-    this.find();
-    return this.scanning(rest);
+    return new KeyspaceIndex(name, this.scans);
   }
 
   /** @internal The settings with which a scan is sent. A snapshot redirects it. */
   protected scanning(call: CallSettings): CallSettings {
     return call;
-  }
-
-  /** Counts the failure like a query's. A store responds to `NOT_ORDERED` by building its index. */
-  private listingFailed(error: unknown): Promise<never> {
-    const { code } = asError(error);
-    const isExpected = code === "NOT_ORDERED" || code === "ABORTED";
-    return isExpected ? refuse(error) : this.endpoint.refuseQuery(error);
   }
 
   /**
@@ -515,7 +409,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    */
   async count(options: KeyRangeOptions<SelectedKey<this>> = {}): Promise<number> {
     try {
-      return await this.select("count", checkCountOptions(options as object));
+      return await this.scans.select("count", checkCountOptions(options as object));
     } catch (error) {
       return refuse(error);
     }
@@ -538,25 +432,10 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   clear(options?: ClearOptions<SelectedKey<this>>): Promise<number>;
   clear(...args: unknown[]): Promise<number> {
     try {
-      return this.beforeClose(this.select("clear", checkClearArguments(args)));
+      return this.beforeClose(this.scans.select("clear", checkClearArguments(args)));
     } catch (error) {
       return refuse(error);
     }
-  }
-
-  private select(action: "count" | "clear", plan: SelectionPlan): Promise<number> {
-    const traces = action === "count" ? QUERY_TRACES : COMMAND_TRACES;
-    return this.traced(traces, action, plan.call, (call) =>
-      this.sendSelection(action, { ...plan, call }),
-    );
-  }
-
-  private async sendSelection(action: "count" | "clear", plan: SelectionPlan): Promise<number> {
-    if (action === "clear") await this.afterEarlierCalls(plan.call);
-    const service = await this.endpoint.access();
-    const call = await this.prepareScan(plan.call);
-    const result = service.select(action, this.name, { ...plan, call });
-    return action === "count" ? result.catch((error) => this.listingFailed(error)) : result;
   }
 
   /**
@@ -580,7 +459,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   watch<Watched = Value>(options: WatchOptions<K, SelectedKey<this>> = {}): Watch<K, Watched> {
     const plan = checkWatchOptions(options, this.name);
     try {
-      this.findIfKnown();
+      this.resolver.findIfKnown();
     } catch (error) {
       if (mayThrow()) throw error;
       // Fail asynchronously: a retry loop that only awaits the watch would starve the event loop.
@@ -588,7 +467,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     }
     const gateway = this.endpoint.gateway();
     const call = { ...DEFAULT_CALL, signal: plan.signal };
-    const lookUp = () => (this.findIfKnown() ? undefined : this.findWithShards(call));
+    const lookUp = () =>
+      this.resolver.findIfKnown() ? undefined : this.resolver.findWithShards(call);
     const ports = feedPorts(gateway.core, gateway.keyspaces, this.name);
     const hold = (hashes: ReadonlySet<number> | null) =>
       holdWrites(gateway, this.endpoint.order, this.name, hashes);
@@ -603,7 +483,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    */
   async shards(): Promise<ShardInformation[]> {
     const service = await this.endpoint.access();
-    await this.findWithShards(DEFAULT_CALL);
+    await this.resolver.findWithShards(DEFAULT_CALL);
     return service.shards(this.name);
   }
 
@@ -625,19 +505,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    */
   commandOnAllKeys(arg: Command, options?: BulkCommandOptions<SelectedKey<this>>): Promise<number> {
     return this.beforeClose(
-      this.traceWrite("commandOnAllKeys", () => this.sendToAll(arg, options as object)),
+      this.traceWrite("commandOnAllKeys", () => this.scans.sendToAll(arg, options as object)),
     );
-  }
-
-  private async sendToAll(arg: Command, options: BulkCommandOptions | undefined): Promise<number> {
-    const argument = copyArgument(arg);
-    const plan = checkBulkOptions(options);
-    const { call } = plan;
-    await this.afterEarlierCalls(call);
-    const service = await this.endpoint.access();
-    const local = this.findIfKnown() ?? (await this.findWithShards(call));
-    local.checks?.commands.check(argument);
-    return service.commandOnKeyspace(this.name, argument, plan);
   }
 
   /**
@@ -681,7 +550,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
 
   /** @internal Resolves the keyspace for a transaction or snapshot of `endpoint`. */
   findFor(endpoint: NodeOrClient, work: "transaction" | "snapshot"): LocalKeyspace {
-    if (endpoint === this.endpoint) return this.find();
+    if (endpoint === this.endpoint) return this.resolver.find();
     const message = `keyspace ${this.name} was opened on another node or client. Start the ${work} there, or open the keyspace here`;
     throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: this.name });
   }
@@ -697,64 +566,41 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
 
   /** @internal Whether `planCall` can be used without `afterShardLookup`. */
   hasKnownShards(): boolean {
-    if (this.findIfKnown() === undefined) return false;
+    if (this.resolver.findIfKnown() === undefined) return false;
     return routesLookup(this.endpoint.gateway(), this.name).isKnown();
   }
 
   /** @internal Runs `proceed` once this process knows the keyspace's shards, or that there are none. */
   afterShardLookup<T>(limit: LookupLimit, proceed: () => T | Promise<T>): Promise<T> {
-    const gateway = this.initializedGateway();
-    return gateway.core.lookups.after(routesLookup(gateway, this.name), limit, proceed);
-  }
-
-  private afterLookup<T>(
-    call: CallSettings,
-    proceed: (rest: CallSettings) => Promise<T>,
-  ): Promise<T> {
-    const gateway = this.initializedGateway();
-    return continueAfter(gateway.core, keyspaceLookup(gateway, this.name), call, proceed);
-  }
-
-  private findWithShards(call: CallSettings): Promise<LocalKeyspace> {
-    return this.afterShardLookup(limitOf(call), () => this.find());
-  }
-
-  /** Like `find`, but returns `undefined` if the keyspace must be looked up first. */
-  private findIfKnown(): LocalKeyspace | undefined {
-    const cached = this.cached();
-    if (cached !== undefined) return cached;
-    return keyspaceLookup(this.initializedGateway(), this.name).isKnown() ? this.find() : undefined;
-  }
-
-  private cached(): LocalKeyspace | undefined {
-    const { local, owner } = this;
-    const { keyspaces } = this.endpoint.gateway();
-    return local !== undefined && owner === keyspaces && local.number >= 0 ? local : undefined;
-  }
-
-  private initializedGateway(): Gateway {
-    const gateway = this.endpoint.gateway();
-    checkKeyspaceName(this.name);
-    if (gateway.keyspaces.isInitialized) return gateway;
-    throw new RaftKVError("NOT_ACTIVE", "call RaftKV.init() first", { outcome: "not applied" });
-  }
-
-  /** Resolves the keyspace in the local metadata, or throws if it cannot be called. */
-  private find(): LocalKeyspace {
-    const cached = this.cached();
-    if (cached !== undefined) return cached;
-    const { keyspaces } = this.initializedGateway();
-    if (this.endpoint.isClient) this.endpoint.remote().checkCallable(this.name);
-    const local = keyspaces.get(this.name);
-    if (local.number < 0) {
-      const message = `there is no keyspace ${this.name}`;
-      const details = { keyspace: this.name, outcome: "not applied" } as const;
-      throw local.absence() ?? new RaftKVError("NO_SUCH_KEYSPACE", message, details);
-    }
-    this.local = local;
-    this.owner = keyspaces;
-    return local;
+    return this.resolver.afterShardLookup(limit, proceed);
   }
 }
 
-guardArguments(Keyspace, "keyspace", KEYSPACE_GUARDS);
+/** @internal The remedy for an argument to `keys`. */
+export const UNORDERED = "Keys are in hash order: filter them, or leave the loop early.";
+
+guardArguments(Keyspace, "keyspace", {
+  command: "key, argument, options",
+  query: "key, argument, options",
+  queryMany: {
+    takes: "keys, argument, options",
+    remedy: "Pass the keys as one array.",
+    isStrict: true,
+  },
+  waitFor: "key, argument, condition, options",
+  keys: { takes: "", remedy: UNORDERED, fails: failsToIterate },
+  list: { takes: "options", remedy: ONE_OBJECT },
+  entries: { takes: "options", remedy: ONE_OBJECT, fails: failsToIterate },
+  index: {
+    takes: "name",
+    remedy: "Pass the terms to its list or get, and declare its fields when you open the keyspace.",
+    isStrict: true,
+    fails: throws,
+  },
+  count: { takes: "options", remedy: ONE_OBJECT },
+  watch: { takes: "options", fails: throws },
+  shards: "",
+  commandOnAllKeys: "argument, options",
+  delayClose: { takes: "options", fails: throws },
+  beforeClose: "call",
+});

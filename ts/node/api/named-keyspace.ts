@@ -1,4 +1,5 @@
 /** The handle to a keyspace whose module has named functions, which `at` offers as methods. */
+
 import { copyKey } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { extraArgumentProblem, isCallOptions } from "../../base/extra-arguments.ts";
@@ -7,7 +8,8 @@ import { refuse } from "../../calls/call.ts";
 import type { CommandOptions } from "../../config/options/call-options.ts";
 import type { NamedModule } from "../models/define-value.ts";
 import type { ParameterUse } from "../models/parameter-use.ts";
-import { Keyspace, type NodeOrClient } from "./keyspace.ts";
+import { Keyspace } from "./keyspace.ts";
+import type { NodeOrClient } from "./keyspace-resolver.ts";
 
 type Kind = "command" | "query";
 

@@ -3,7 +3,7 @@
 import { CLEANUP, guardArguments, throws } from "../../calls/argument-guards.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
-import type { NodeOrClient } from "./keyspace.ts";
+import type { NodeOrClient } from "./keyspace-resolver.ts";
 import { RaftFleetFunctions } from "./raft-fleet.ts";
 import { RaftKVFunctions } from "./raft-kv.ts";
 

@@ -70,7 +70,7 @@ import type { MetricsOptions } from "../node-metrics.ts";
 import type { Readiness } from "../readiness.ts";
 import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
 import { createNodeContext } from "../wiring/shard-context.ts";
-import type { NodeOrClient } from "./keyspace.ts";
+import type { NodeOrClient } from "./keyspace-resolver.ts";
 
 /** A running admin server. */
 export interface RunningAdminServer {

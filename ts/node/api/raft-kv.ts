@@ -16,14 +16,12 @@ import {
 } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicy, SplitMergePolicyInput } from "../../base/policy.ts";
 import { validateInput } from "../../base/validation.ts";
-import { guardArguments } from "../../calls/argument-guards.ts";
-import { DEFAULT_CALL, inTurn, refuse } from "../../calls/call.ts";
+import { guardArguments, throws } from "../../calls/argument-guards.ts";
+import { DEFAULT_CALL, refuse } from "../../calls/call.ts";
 import { scheduleModule } from "../../calls/schedules/module.ts";
 import { checkSchedulesOptions, type SchedulesOptions } from "../../calls/schedules/options.ts";
 import { Schedules } from "../../calls/schedules/schedules.ts";
-import { TRANSACTION_IDS_KEYSPACE, transactionIdsModule } from "../../calls/transactions/ids.ts";
 import { InteractiveRun, type TransactionSettings } from "../../calls/transactions/run.ts";
-import type { BuiltInId } from "../../cluster/directory/state.ts";
 import type { RaftKVEventEmitter } from "../../config/logging/events.ts";
 import { reportHookFailure } from "../../config/logging/hook-failures.ts";
 import {
@@ -35,28 +33,19 @@ import {
   type SnapshotOptions,
   type TransactionOptions,
 } from "../../config/options/call-options.ts";
-import {
-  checkKeyspaceName,
-  checkModule,
-  checkModuleVersion,
-  checkPolicy,
-} from "../../config/options/checks.ts";
+import { checkKeyspaceName, checkPolicy } from "../../config/options/checks.ts";
 import {
   type Declaring,
   type HookOrOptions,
-  type Opening,
   readOpening,
 } from "../../config/options/keyspace-options.ts";
 import type { ListOptions, ListPage } from "../../config/options/list-options.ts";
 import {
   checkGroupOptions,
-  checkRaftOptions,
-  declaredIndexes,
   type GroupOptions,
   type RaftOptions,
 } from "../../config/options/raft-options.ts";
 import type { LeaderHook, PlainModule, ValuePerKey } from "../../shard/module/module.ts";
-import { ClientKeyspaces, checkClientBinding } from "../client/client-keyspaces.ts";
 import type { IndexStatus } from "../keyspaces/declared-indexes.ts";
 import type { KeyspaceAccess } from "../keyspaces/keyspace-access.ts";
 import {
@@ -65,14 +54,13 @@ import {
   limitOf,
   routesLookup,
 } from "../keyspaces/name-lookups.ts";
-import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
 import { type CalledAs, NamedModule } from "../models/define-value.ts";
 import { COMMAND_TRACES, QUERY_TRACES } from "../traces.ts";
-import { RAFT_KV_GUARDS } from "./guards.ts";
-import type { NodeOrClient } from "./keyspace.ts";
-import { Keyspace } from "./keyspace.ts";
+import { Keyspace, UNORDERED } from "./keyspace.ts";
+import type { NodeOrClient } from "./keyspace-resolver.ts";
 import type { WithIndexes } from "./keyspace-types.ts";
 import { NamedKeyspace } from "./named-keyspace.ts";
+import { bindKeyspace, openKeyspace } from "./open-keyspace.ts";
 import { planSnapshot, type Snapshot, type SnapshotSource } from "./snapshot.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";
 import { AtomicOperation, type NoResults, Transaction } from "./transactions.ts";
@@ -104,11 +92,7 @@ export class RaftKVFunctions {
 
   constructor(endpoint: NodeOrClient) {
     this.endpoint = endpoint;
-    this.transactions = new NodeTransactionHost(endpoint, {
-      keyspace: (name) => this.keyspace(name),
-      openIds: (hosted) =>
-        this.open("open", TRANSACTION_IDS_KEYSPACE, transactionIdsModule, readOpening(), hosted),
-    });
+    this.transactions = new NodeTransactionHost(endpoint, (name) => this.keyspace(name));
   }
 
   /** The node's events, such as `warning`, `split` and `leaderChange`. */
@@ -159,7 +143,13 @@ export class RaftKVFunctions {
   ): Promise<
     WithIndexes<Calls, Value, NoInfer<Indexes>> & Keyspace<K, Command, Ret, Query, QueryRet, Value>
   > {
-    await this.open("register", name, module, readOpening(options, policy, raftOptions));
+    await openKeyspace(
+      this.endpoint,
+      "register",
+      name,
+      module,
+      readOpening(options, policy, raftOptions),
+    );
     return this.handle(name, module);
   }
 
@@ -212,7 +202,13 @@ export class RaftKVFunctions {
   ): Promise<
     WithIndexes<Calls, Value, NoInfer<Indexes>> & Keyspace<K, Command, Ret, Query, QueryRet, Value>
   > {
-    await this.open("open", name, module, readOpening(options, policy, raftOptions));
+    await openKeyspace(
+      this.endpoint,
+      "open",
+      name,
+      module,
+      readOpening(options, policy, raftOptions),
+    );
     return this.handle(name, module);
   }
 
@@ -247,29 +243,7 @@ export class RaftKVFunctions {
     WithIndexes<Calls, Value, NoInfer<Indexes>> & Keyspace<K, Command, Ret, Query, QueryRet, Value>
   > {
     checkKeyspaceName(name);
-    const { hook, policy, raftOptions: own } = readOpening(options, undefined, raftOptions);
-    checkModule(module, hook);
-    checkPolicy(policy);
-    checkRaftOptions(own);
-    const indexes = declaredIndexes(module, own);
-    const { endpoint } = this;
-    const canDeclare = () =>
-      indexes.length > 0 &&
-      endpoint.isRegistered(name) &&
-      (endpoint.isClient || endpoint.keyspaces().isInitialized);
-    if (canDeclare()) await (await endpoint.access()).indexes.checkDeclarable(name, indexes);
-    await inTurn(async () => {
-      if (endpoint.isClient) {
-        const remote = endpoint.remote();
-        checkClientBinding(name, hook, own);
-        return remote.bind(name, module as ValuePerKey);
-      }
-      // Before `init` there is no directory to ask.
-      if (this.hasOtherKind(name, module) && endpoint.keyspaces().isInitialized)
-        await (await endpoint.service()).syncIfRemoved(name);
-      await this.bind(name, module, hook, own);
-    });
-    if (canDeclare()) await (await endpoint.access()).indexes.declare(name, indexes);
+    await bindKeyspace(this.endpoint, name, module, readOpening(options, undefined, raftOptions));
     return this.handle(name, module);
   }
 
@@ -686,40 +660,6 @@ export class RaftKVFunctions {
     return gateway.core.lookups.after(routesLookup(gateway, keyspace), limitOf(DEFAULT_CALL), read);
   }
 
-  private async open(
-    mode: OpenRequest["mode"],
-    name: string,
-    module: unknown,
-    { hook, policy, raftOptions }: Opening,
-    hosted?: BuiltInId,
-  ): Promise<void> {
-    const access = await this.endpoint.access();
-    checkKeyspaceName(name);
-    checkModule(module, hook);
-    const fields = checkPolicy(policy);
-    checkRaftOptions(raftOptions);
-    const indexes = declaredIndexes(module, raftOptions);
-    if (mode === "open" && indexes.length > 0) await access.indexes.checkDeclarable(name, indexes);
-    if (access instanceof ClientKeyspaces) {
-      checkClientBinding(name, hook, raftOptions);
-      const request = openRequest(mode, name, module as ValuePerKey, fields, raftOptions);
-      await access.open(request, module as ValuePerKey);
-      return access.indexes.declare(name, indexes);
-    }
-    if (this.hasOtherKind(name, module)) await access.syncIfRemoved(name);
-    if (mode === "open") {
-      await this.bind(name, module, hook, raftOptions);
-      await access.registerIfMissing(name, fields, raftOptions, hosted);
-    } else {
-      // Registering an existing keyspace fails, and must not replace its running module.
-      await this.bind(name, module, hook, raftOptions, "stays");
-      await access.register(name, fields, raftOptions);
-      await this.bind(name, module, hook, raftOptions);
-    }
-    await access.adoption.opened(name, fields);
-    await access.indexes.declare(name, indexes);
-  }
-
   /** Throws while `close` is waiting, which would interrupt a keyspace change halfway. */
   private async serviceToChange() {
     await scheduler.yieldIfDue();
@@ -728,26 +668,53 @@ export class RaftKVFunctions {
     node.core();
     return service;
   }
-
-  /** A module of a different kind is rejected, unless the keyspace has been removed. */
-  private hasOtherKind(name: string, module: unknown): boolean {
-    const bound = this.endpoint.member().keyspaces().get(name).module;
-    return bound !== undefined && bound.kind !== (module as ValuePerKey).kind;
-  }
-
-  private async bind(
-    name: string,
-    module: unknown,
-    hook: unknown,
-    options: RaftOptions | undefined,
-    former: "replaced" | "stays" = "replaced",
-  ): Promise<void> {
-    const keyspaces = this.endpoint.member().keyspaces();
-    const { expiry = null, localReads } = options ?? {};
-    if (localReads === true) checkModuleVersion(module as ValuePerKey);
-    const code = { module: module as ValuePerKey, hook: hook as LeaderHook | null };
-    await keyspaces.bind(name, { ...code, expiry, localReads }, former);
-  }
 }
 
-guardArguments(RaftKVFunctions, "RaftKV", RAFT_KV_GUARDS);
+const ONE_OPENING = "Pass the hook, the policy and the options as one object.";
+
+guardArguments(RaftKVFunctions, "RaftKV", {
+  init: "",
+  registerKeyspace: { takes: "name, module, options, policy, raftOptions", remedy: ONE_OPENING },
+  openKeyspace: { takes: "name, module, options, policy, raftOptions", remedy: ONE_OPENING },
+  bindKeyspace: {
+    takes: "name, module, options, raftOptions",
+    remedy: "Pass the hook and the options as one object.",
+  },
+  openSchedules: "name, options",
+  deregisterKeyspace: {
+    takes: "name",
+    remedy: "It removes one keyspace with all of its data.",
+    isHandler: true,
+  },
+  listKeyspaces: "",
+  getKeyspacePolicy: "name",
+  setKeyspacePolicy: "name, policy",
+  setKeyspaceOptions: "name, options",
+  createIndex: {
+    takes: "keyspace, name, declaration",
+    remedy:
+      'Pass the fields and options as one object, such as { fields: ["email"], unique: true }.',
+    isStrict: true,
+  },
+  dropIndex: { takes: "keyspace, name", remedy: "Call it once for each index.", isStrict: true },
+  listIndexes: {
+    takes: "keyspace",
+    remedy: "To describe one index, call its status().",
+    isStrict: true,
+  },
+  command: "keyspace, key, argument, options",
+  query: "keyspace, key, argument, options",
+  atomic: {
+    takes: "",
+    remedy: "Pass options to its commit(), or a callback to transaction().",
+    fails: throws,
+  },
+  transaction: "callback, options",
+  snapshot: "keyspaces, callback, options",
+  reduceKeyspaceShardNames: "keyspace, initial, reducer",
+  listKeysInShard: { takes: "shard", remedy: "Filter the results in your own code." },
+  commandOnAllKeysInShard: "shard, argument, options",
+  keys: { takes: "keyspace", remedy: UNORDERED, fails: throws },
+  list: "keyspace, options",
+  shards: "keyspace",
+});

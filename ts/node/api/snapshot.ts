@@ -12,7 +12,8 @@ import { resultValue } from "../../replica/host/replica.ts";
 import { shardRead } from "../../shard/protocol/requests.ts";
 import { SNAPSHOT_KEYSPACES_MAX } from "../keyspaces/snapshot-cuts.ts";
 import type { MethodsOf } from "../models/define-value.ts";
-import { Keyspace, type NodeOrClient } from "./keyspace.ts";
+import { Keyspace } from "./keyspace.ts";
+import type { NodeOrClient } from "./keyspace-resolver.ts";
 import type { Carried } from "./keyspace-types.ts";
 import { NamedKeyspace } from "./named-keyspace.ts";
 import type {

@@ -1,6 +1,5 @@
 /** Connects transactions to a node or client. */
 
-import type { Key } from "../../base/codec/key.ts";
 import type { Coordinator } from "../../calls/transactions/coordinator.ts";
 import {
   TRANSACTION_IDS_KEYSPACE,
@@ -8,33 +7,23 @@ import {
   transactionIdsModule,
 } from "../../calls/transactions/ids.ts";
 import { IDS_RANK, type PlannedKeyspace } from "../../calls/transactions/plan.ts";
-import type { BuiltInId } from "../../cluster/directory/state.ts";
+import { readOpening } from "../../config/options/keyspace-options.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { hostedLabels } from "../keyspaces/open-handler.ts";
-import type { Keyspace, NodeOrClient } from "./keyspace.ts";
+import type { NodeOrClient } from "./keyspace-resolver.ts";
+import { openKeyspace } from "./open-keyspace.ts";
 import type { TransactionHost } from "./transactions.ts";
-
-/** The parts of `RaftKV` that transactions use. */
-export interface KeyspaceOpener {
-  keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown>;
-  /** If this creates the keyspace, all members bind `hosted`. */
-  openIds(hosted: BuiltInId | undefined): Promise<unknown>;
-}
 
 /** Follows the node's lifecycle, and opens the keyspace of idempotency keys on demand. */
 export class NodeTransactionHost implements TransactionHost {
   readonly endpoint: NodeOrClient;
-  private readonly opener: KeyspaceOpener;
+  readonly keyspace: TransactionHost["keyspace"];
   /** Valid for one activation of the node. */
   private ids: { readonly core: object; readonly opened: Promise<void> } | undefined;
 
-  constructor(endpoint: NodeOrClient, opener: KeyspaceOpener) {
+  constructor(endpoint: NodeOrClient, keyspace: TransactionHost["keyspace"]) {
     this.endpoint = endpoint;
-    this.opener = opener;
-  }
-
-  keyspace(name: string): Keyspace<Key, unknown, unknown, unknown, unknown> {
-    return this.opener.keyspace(name);
+    this.keyspace = keyspace;
   }
 
   coordinator(): Coordinator {
@@ -74,10 +63,11 @@ export class NodeTransactionHost implements TransactionHost {
     try {
       if (isHosted() && !endpoint.isClient) return;
       const builtIn = builtInIdOf(transactionIdsModule);
-      await this.opener.openIds(builtIn);
+      const name = TRANSACTION_IDS_KEYSPACE;
+      await openKeyspace(endpoint, "open", name, transactionIdsModule, readOpening(), builtIn);
       if (endpoint.isClient || builtIn === undefined || isHosted()) return;
       // 0.2.0 labelled the keyspace after registering it, and may have crashed in between.
-      await (await endpoint.service()).label(TRANSACTION_IDS_KEYSPACE, hostedLabels(builtIn));
+      await (await endpoint.service()).label(name, hostedLabels(builtIn));
     } catch (error) {
       this.ids = undefined;
       throw error;

@@ -23,8 +23,8 @@ import {
 } from "../../config/options/call-options.ts";
 import type { ResultOf } from "../models/define-value.ts";
 import { COMMAND_TRACES } from "../traces.ts";
-import type { NodeOrClient } from "./keyspace.ts";
 import { Keyspace } from "./keyspace.ts";
+import type { NodeOrClient } from "./keyspace-resolver.ts";
 
 /** A keyspace in a transaction: its handle, or its name for untyped calls. */
 export type TransactionKeyspace =
