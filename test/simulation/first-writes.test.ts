@@ -206,6 +206,10 @@ test("a group that was placed on too few nodes is not used before it has grown",
     vi.spyOn(initialVoters, "beforeAdding").mockResolvedValue();
     expect(await first.errorOf(() => first.write("new"))).toMatchObject({ code: "NO_LEADER" });
     expect(await first.errorOf(first.addGroup)).toMatchObject({ outcome: "unknown" });
+    const refusal = { code: "NO_LEADER", outcome: "not applied" };
+    expect(await first.errorOf(() => first.fleet.command("sum", 1))).toMatchObject(refusal);
+    await world.time.run(LONG_MS);
+    await first.run(() => first.fleet.command("sum", 1));
   }));
 
 test.each([

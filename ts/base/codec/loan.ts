@@ -105,6 +105,11 @@ export function thawed(value: unknown): unknown {
   return isObject(value) && Frozen.has(value) ? mutableCopy(value) : value;
 }
 
+/** Whether a value is frozen throughout, so that a query needs no loan for it. */
+export function isFrozenTree(value: object): boolean {
+  return Frozen.isPlainTree(value);
+}
+
 /** Like `copyValue`, but faster for a value that has been lent. */
 export function copyLent(value: object): object {
   return Frozen.isPlainTree(value) ? copyUnchecked(value) : copyValue(value);
@@ -212,7 +217,8 @@ export function isObject(value: unknown): value is object {
   return typeof value === "object" && value !== null;
 }
 
-function mutableCopy(part: object): object {
+/** A copy that shares only its large Maps with the original. */
+export function mutableCopy(part: object): object {
   if (Frozen.isPlainTree(part)) return copyUnchecked(part);
   if (part instanceof Uint8Array) {
     // Not from the Buffer pool: `buffer` must hold these bytes only.

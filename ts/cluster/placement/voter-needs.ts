@@ -65,6 +65,17 @@ export function voterShortage(
   return `${group.name} has ${voters} of ${possible} replicas, and needs ${required} to keep writes safe. ${remedy}`;
 }
 
+/**
+ * Explains why a group must take no commands: it was placed on too few nodes, because the fleet
+ * recorded a failure just before, and it cannot grow.
+ */
+export function lastingShortage(fleet: FleetState, group: FleetGroup): string | undefined {
+  const voters = group.members.length;
+  if (voters >= majority(Math.min(group.replicas, fleet.nodes.size))) return undefined;
+  const { available, required } = voterNeeds(fleet, group);
+  return available < required ? voterShortage(fleet, group, voters) : undefined;
+}
+
 /** Explains why a keyspace with these settings can get no new shard now, if voters are the cause. */
 export function newShardShortage(
   fleet: FleetState,

@@ -7,6 +7,7 @@ import { Deadline } from "../../base/flow/deadline.ts";
 import { repeatUntil } from "../../base/flow/retry.ts";
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import { ARRIVAL_MS_MAX, HASH_END, JOIN_RETRY_MS } from "../../base/limits.ts";
+import { shareable } from "../../base/redaction.ts";
 import { afterEffect, asError, type CallSettings, withOutcome } from "../../calls/call.ts";
 import {
   rejoinTimeoutError,
@@ -15,6 +16,7 @@ import {
 import type { AddGroup } from "../../cluster/placement/commands.ts";
 import { type FleetGroup, groupModule, isApplicationGroup } from "../../cluster/placement/group.ts";
 import { isDrainedWithoutSuccessor, isRemoved } from "../../cluster/placement/state.ts";
+import { lastingShortage } from "../../cluster/placement/voter-needs.ts";
 import { checkGroupName } from "../../config/options/checks.ts";
 import type { Result } from "../../replica/machine/machine.ts";
 import type { Core } from "../core/core.ts";
@@ -105,6 +107,11 @@ export function commandGroup(
   call: CallSettings,
 ): Promise<unknown> {
   core.client.metrics.commands++;
+  const shortage = lastingShortage(core.fleet, group);
+  if (shortage !== undefined) {
+    const details = { group: group.name, outcome: "not applied" } as const;
+    return Promise.reject(shareable(new RaftKVError("NO_LEADER", shortage, details)));
+  }
   return core.command(group.id, arg, call).catch((error: unknown) => {
     if (!(error instanceof RaftKVError)) throw error;
     if (error.code === "NO_SUCH_SHARD") throw groupGoneError(core, group, error.outcome);

@@ -17,6 +17,7 @@ import { describeThrown, describeValue, ignoreRejection } from "./describe.ts";
 import { describeOwner } from "./describe-key.ts";
 import { ALARM, validateExpiryTime } from "./expiry.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
+import { OutsideCheck } from "./outside-objects.ts";
 import type { TermChecks } from "./term-checks.ts";
 import { WorkMeter } from "./work-meter.ts";
 
@@ -138,6 +139,7 @@ export class CommandRunner {
     let cause: unknown;
     let isCalling = true;
     let refusal: Refusal | null = null;
+    const outside = this.isIsolated ? OutsideCheck.begin(this.module, previous, argument) : null;
     try {
       const outcome: unknown = this.module.command(previous, size, key, argument, context);
       isCalling = false;
@@ -153,6 +155,8 @@ export class CommandRunner {
       if (isCalling && !isMalformed) cause = thrown;
     }
     context.entry = null;
+    const leak = outside?.end(problem === null ? this.next : undefined) ?? null;
+    problem ??= leak;
     if (problem === null) return refusal;
     return commandFailed(this.keyspace, key, problem, cause);
   }

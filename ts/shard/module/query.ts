@@ -1,7 +1,7 @@
 /** Calls a module's `query` callback and validates its return value. */
 
 import { copyValue, isPrimitive } from "../../base/codec/index.ts";
-import { copyLent, isObject, Loan } from "../../base/codec/loan.ts";
+import { copyLent, isFrozenTree, isObject, Loan, mutableCopy } from "../../base/codec/loan.ts";
 import { refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeInvalidAmount, isAmount } from "./command.ts";
@@ -10,7 +10,14 @@ import { describeOwner } from "./describe-key.ts";
 import { isIsolated } from "./isolation.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import type { ShardObserver } from "./observer.ts";
-import { restartTrial, trialOf } from "./query-trials.ts";
+import { mayWriteSilently } from "./sloppy-mode.ts";
+import { TRIAL_BYTES, Trials } from "./trials.ts";
+
+/**
+ * Sloppy mode ignores an assignment to a frozen object. Each query therefore runs on copies at
+ * first, which are compared afterwards, and goes on doing so if it may be such code.
+ */
+const trials = new Trials();
 
 /** The expiry time of the value that is being queried. */
 let ends: number | undefined;
@@ -91,10 +98,17 @@ export function runQuery(
   let isCalling = true;
   let loan: Loan | null = null;
   let isWriteError = false;
+  let isReadOnly = false;
+  let isOnTrial = false;
   try {
     if (isObject(value) && isIsolated(module)) {
-      loan = Loan.begin(trialOf(module, argument));
-      if (entry.isCopy !== true || Loan.copiesAll) value = Loan.lend(value);
+      const trial = trials.of(module, argument);
+      isReadOnly = true;
+      isOnTrial = trial.bytesLeft > 0;
+      if (isOnTrial || !isFrozenTree(value)) {
+        loan = Loan.begin(trial);
+        if (entry.isCopy !== true || isOnTrial) value = Loan.lend(value);
+      }
     }
     const { size, key } = entry;
     const outcome: unknown = module.query(value, size, key, argument, context);
@@ -107,6 +121,7 @@ export function runQuery(
         const isIntact = loan?.end() ?? true;
         loan = null;
         if (!isIntact) return changedValue(keyspace, module, entry, argument);
+        if (isOnTrial) reviewTrial(module, entry, argument, context);
         counter.load += load;
         observer?.answered?.(value, size, entry.key, argument, ret);
         return copy;
@@ -120,17 +135,37 @@ export function runQuery(
     ignoreRejection(thrown);
     fault = describeThrown(thrown);
     if (isCalling) cause = thrown;
-    isWriteError = loan !== null && Error.isError(thrown) && WRITE_ERROR.test(fault);
+    isWriteError = isReadOnly && Error.isError(thrown) && WRITE_ERROR.test(fault);
   }
-  const wasFrozen = !Loan.copiesAll;
   loan?.end();
-  if (isWriteError && wasFrozen && !isRepeat) {
+  if (isOnTrial) reviewTrial(module, entry, argument, context);
+  if (isWriteError && !isOnTrial && !isRepeat) {
     // A write that changes nothing, such as sorting a sorted array, must not start to fail later.
     restartTrial(module, argument);
     return runQuery(keyspace, module, counter, entry, argument, observer, context, true);
   }
   if (isWriteError) fault += `. A query's value is read-only. ${REMEDY}`;
   return queryFailed(keyspace, entry, fault, cause);
+}
+
+/** At the end of a trial, runs the query once more to see whether it can do without copies. */
+function reviewTrial(
+  module: ValuePerKey,
+  { value, size, key }: QueriedEntry,
+  argument: unknown,
+  context: CommandContext,
+): void {
+  const trial = trials.of(module, argument);
+  if (trial.bytesLeft > 0) return;
+  const query = (copy: object) => ignoreRejection(module.query(copy, size, key, argument, context));
+  if (mayWriteSilently(mutableCopy(value as object), query))
+    trial.bytesLeft = Number.POSITIVE_INFINITY;
+}
+
+/** Gives a query copies again, because it has written to its value. */
+function restartTrial(module: ValuePerKey, argument: unknown): void {
+  const trial = trials.of(module, argument);
+  trial.bytesLeft = Math.max(trial.bytesLeft, TRIAL_BYTES);
 }
 
 /** Restarts the query's trial, so that it fails every time. */

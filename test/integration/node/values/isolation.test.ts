@@ -218,11 +218,106 @@ it("a query can use a stored RegExp, which keeps state", async () => {
   for (const _ of [1, 2]) expect(await query((it) => it.pattern.test("a"))).toBe(true);
 });
 
+describe("a sloppy-mode query", () => {
+  const NEGATIVE_ONLY = [
+    "if (context < 0) value.inner.n = 0",
+    "if (context < 0) value['inner'].n += 1",
+    "if (context < 0) --value.inner.n",
+    "if (context < 0) ({ n: value.inner.n } = { n: 0 })",
+    "if (context < 0) delete value.inner.n",
+    "if (context < 0) value.inner.n &&= 2",
+  ].map((body) => sloppy(`${body}; return value.inner.n`));
+  const withHelper = sloppy(
+    "const reset = (it) => { it.n = 0 }; return (v, by) => (by < 0 && reset(v.inner), v.inner.n)",
+  )(null, null) as Run;
+
+  async function pastTrial(query: Run) {
+    const initial = () => ({ inner: { n: 1 } });
+    const model = defineModel({ initial, commands: { create: () => 0 }, queries: { query } });
+    const key: Loose = (await node.kv.openKeyspace(`k${keyspaces++}`, model)).at("a");
+    await key.create();
+    for (let left = PAST_TRIAL; left > 0; left--) expect(await key.query(1)).toBe(1);
+    return key;
+  }
+
+  it("fails when it first assigns to its value, however often it has run", async () => {
+    for (const query of [...NEGATIVE_ONLY, withHelper]) {
+      const key = await pastTrial(query);
+      await expect(key.query(-1), String(query)).rejects.toThrow("it changed its value");
+      expect(await key.query(1)).toBe(1);
+    }
+  });
+
+  it.each([
+    sloppy("const { n } = value.inner; if (context <= -1) return Object.isFrozen(value); return n"),
+    strict(
+      "const sum = {}; sum.n = value.inner.n; return context < 0 ? Object.isFrozen(value) : 1",
+    ),
+  ])("needs no copies if it is strict or only reads: %s", async (query) => {
+    expect(await (await pastTrial(query)).query(-1)).toBe(true);
+  });
+});
+
+describe("a command that changes a default which it inserts", () => {
+  const refusal = { code: "COMMAND_FAILED", message: expect.stringContaining("structuredClone") };
+
+  it("is refused before one key's data reaches another, in a plain module", async () => {
+    const EMPTY = { items: [] as string[] };
+    const carts = await node.kv.openKeyspace(`k${keyspaces++}`, {
+      command(cart: typeof EMPTY | undefined = EMPTY, _size, _key, item: string) {
+        cart.items.push(item);
+        return [cart.items.length, 1, cart, 1];
+      },
+      query: (cart) => [cart.items, 1],
+    });
+    expect(await carts.command("ada", "tea")).toBe(1);
+    for (let left = PAST_TRIAL; left > 0; left--)
+      await expect(carts.command("bob", "jam")).rejects.toMatchObject(refusal);
+    expect(await carts.command("ada", "milk")).toBe(2);
+    expect(await carts.query("ada", null)).toEqual(["tea", "milk"]);
+  });
+
+  it("stops other commands and transactions from inserting that default", async () => {
+    const NO_ADDRESS = { lines: new Map<string, string>() };
+    const carts = await node.kv.openKeyspace(
+      `k${keyspaces++}`,
+      defineModel({
+        initial: () => ({ address: null as typeof NO_ADDRESS | null }),
+        commands: {
+          reset: (cart) => void Object.assign(cart, { address: { ...NO_ADDRESS } }),
+          shipTo(cart, street: string) {
+            cart.address ??= NO_ADDRESS;
+            cart.address.lines.set("street", street);
+          },
+        },
+        queries: {},
+      }),
+    );
+    await carts.at("cyd").reset();
+    await expect(carts.at("ada").shipTo("1 Ada Lane")).rejects.toMatchObject(refusal);
+    await expect(carts.at("bob").reset()).rejects.toMatchObject(refusal);
+    const inTransaction = node.kv.transaction((tx) => tx.command(carts, "bob", "reset"));
+    await expect(inTransaction).rejects.toMatchObject(refusal);
+  });
+
+  it("is not confused with one that inserts an object which changes between commands", async () => {
+    const { command, query } = await open(sample);
+    const rates = { euro: 1 };
+    for (const key of ["a", "b", "c"]) {
+      rates.euro++;
+      const insert: Run = (it) => void Object.assign(it, { rates });
+      await Promise.all([insert, strict("value.rates.euro *= 10")].map((run) => command(run, key)));
+      expect(await query((it) => it.rates, key)).toEqual({ euro: rates.euro * 10 });
+    }
+  });
+});
+
 it("keys that insert one reused object in the same turn each keep their own content", async () => {
   const { command, query } = await open(sample);
   const scratch = { owner: "" };
   const keys = ["a", "b", "a", "b"];
-  await command(() => undefined, "b");
+  // The trial of the command would refuse it.
+  await Promise.all(Array.from({ length: PAST_TRIAL }, () => command(() => undefined, "b")));
   await Promise.all(
     keys.map((key) =>
       command(
