@@ -150,8 +150,8 @@ export interface AdminPorts {
   canHost(builtIn: BuiltInId): boolean;
   /** Runs a command on every key of a keyspace. */
   commandOnAllKeys(keyspace: string, argument: unknown): Promise<void>;
-  /** Waits until the reachable members know which keyspaces are held. */
-  spreadHolds(): Promise<void>;
+  /** Waits until the reachable members know which keyspaces are held. Returns those on 0.5.0. */
+  spreadHolds(): Promise<number[]>;
   /** The `restoreMarker` of a keyspace's module, if this node knows the module. */
   restoreMarker(keyspace: string): string | undefined;
   /** Reads a stored value from the shard that owns the key. */

@@ -83,6 +83,7 @@ const ACTIONS = {
   OVERLOADED: "retry",
   QUERY_FAILED: "fix",
   RESTORE_CONFLICT: "fix",
+  RESTORE_IN_PROGRESS: "retry",
   SESSION_EXPIRED: "retry",
   SHARD_BUSY: "retry",
   SHARD_TRANSITION_TIMEOUT: "retry",

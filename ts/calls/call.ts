@@ -145,6 +145,8 @@ const ADVICE = {
   TIMEOUT: "the call timed out. The node may be overloaded or its disk slow",
   SHARD_TRANSITION_TIMEOUT:
     "the key's shard is being split or merged, or a transaction has locked the key. Try again",
+  RESTORE_IN_PROGRESS:
+    "a restore is overwriting these keys. Try again once it has finished. If it was interrupted, run it again, or keep the data that is there with `npx raft-kv abandon-restore`",
   SESSION_EXPIRED:
     "the shard can no longer tell whether an earlier attempt took effect, so it refused the retry. Check the key before repeating the command, or give commands an id",
   STORAGE_FAILED: "the node's storage failed; close the node and open it again",

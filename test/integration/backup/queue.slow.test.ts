@@ -1,10 +1,12 @@
 /** Backup and restore of a large queue while its workers run. */
+
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { Archive } from "../../../ts/parts/queue/archive/archive.ts";
+import { lifecycleOf } from "../node/support/internals.ts";
 import { openNode, QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { collect, eventually, sleep, waitForShards } from "../node/support/waiting.ts";
 import { EMPTY_COUNTS, settle, waitUntilDrained } from "../parts/idle-queue.ts";
@@ -88,6 +90,10 @@ it("keeps the archive closed during a stalled restore, until it is rerun or skip
   });
   await expect(node.fleet.admin.restore(directory, { overwrite: true })).rejects.toThrow();
   stalled.mockRestore();
+  // Lets writes through, as a restore into an empty queue does.
+  const options = { hold: { by: "restore", since: 1 } } as const;
+  const ports = lifecycleOf(node).adminPorts();
+  await ports.directoryCommand({ type: "setKeyspaceOptions", name: "jobs", options });
   const keys = (await collect(node.kv.keys("jobs"))).length;
   await queue.resume();
   const done: number[] = [];

@@ -68,7 +68,7 @@ describe.each([
   });
 
   it("loses no key if the application takes a term meanwhile", async () => {
-    const { store, content, saved, reassign, restore } = await savedAccounts(20);
+    const { node, store, content, saved, reassign, restore } = await savedAccounts(20);
     await reassign((at) => at + 1);
     const { hold } = ClusterTarget.prototype;
     using holding = vi.spyOn(ClusterTarget.prototype, "hold");
@@ -79,6 +79,7 @@ describe.each([
     await expect(restore(mode)).rejects.toMatchObject({ ...REFUSED, outcome: "unknown" });
     const emails = (await content()).map(({ value }) => value.email);
     expect([emails.length, new Set(emails).size]).toEqual([21, 21]);
+    await node.fleet.admin.abandonRestore();
     await store.delete(["b", 0]);
     await restore(mode);
     expect(await content()).toEqual(saved);

@@ -204,6 +204,12 @@ export interface WantedKeyspace extends KeyspaceDescription {
 /** `"replace"` is `"start"` that also deletes the keys which the restored ones would contradict. */
 export type RestoreStep = "start" | "replace" | "finish";
 
+/** A keyspace that a restore or an import writes. */
+export interface HeldKeyspace extends Registration {
+  /** The `scopeOf` the keys that it overwrites, if any. */
+  readonly blocks?: string | undefined;
+}
+
 /** A cluster to restore into. */
 export interface RestoreTarget {
   /** Reads its current keys. */
@@ -213,9 +219,9 @@ export interface RestoreTarget {
   /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
   begin(keyspaces: readonly WantedKeyspace[]): Promise<readonly TargetKeyspace[]>;
   /** Sets a `RestoreHold` on the keyspaces until `release`. */
-  hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;
+  hold(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void>;
   /** Ends the holds of this kind, also those of an earlier, interrupted run. */
-  release(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void>;
+  release(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void>;
   /** Announces a step of the restore to a keyspace that has `needsMarks`. */
   mark(keyspace: Registration, step: RestoreStep): Promise<void>;
   /** A dry run of `place`. Only after `inspect` may the rule be another than the default. */

@@ -2,6 +2,7 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { checkIndexes } from "../../base/indexes/definition.ts";
+import { scopeOf } from "../../shard/protocol/restore-scope.ts";
 import { ABANDON_ADVICE, toBackupError } from "./common.ts";
 import { KeyspaceRestore } from "./keyspace-restore.ts";
 import { KeyspaceSides } from "./keyspace-sides.ts";
@@ -13,7 +14,7 @@ import { IdRestore, type RestoredPair } from "./restore-ids.ts";
 import { checkPart, selectSaved, wantedFor } from "./restore-scope.ts";
 import type { BackupProgress, RestoreOptions, RestoreView } from "./types.ts";
 
-const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks wait until you run the restore again, or ${ABANDON_ADVICE}`;
+const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks, and writes to overwritten keys, wait until you run the restore again, or ${ABANDON_ADVICE}`;
 
 /** Validated options. `time` is in Unix milliseconds. */
 export interface RestoreSettings extends RestoreOptions {
@@ -73,9 +74,9 @@ export async function restoreOpened(
       restores.filter(({ needsCheck }) => needsCheck),
     );
     await run("unique", restores);
-    await ids.plan(cluster);
     signal?.throwIfAborted();
     if (dryRun) {
+      await ids.plan(cluster);
       await run("delete", restores);
       await ids.begin();
       await ids.finish();
@@ -83,17 +84,20 @@ export async function restoreOpened(
       const indexed = await Promise.all(
         wanted.map((it, at) => withSafeIndexes(it, pairs[at] as RestoredPair)),
       );
-      isBegun = true;
       // Only now, so that a restore that conflicts adds no index to an existing keyspace.
       if (indexed.some(({ indexes }) => indexes !== undefined)) await target.begin(indexed);
-      await target.hold(registered, "restore");
+      const blocks = options.overwrite ? scopeOf(options.prefix) : undefined;
+      const held = registered.map(({ name, number }) => ({ name, number, blocks }));
+      await target.hold(held, "restore");
+      isBegun = true;
+      await ids.plan(cluster);
       for (const restore of restores) await restore.mark("start");
       await ids.begin();
       await run("delete", restores);
       await run("place", restores);
       await ids.finish();
       for (const restore of restores) await restore.mark("finish");
-      await target.release(registered, "restore");
+      await target.release(held, "restore");
     }
     const keyspaces = restores.map(({ counts }) => counts);
     const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);

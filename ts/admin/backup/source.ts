@@ -12,6 +12,7 @@ import {
   type BackupSource,
   type ChunkBatch,
   type ClusterDescription,
+  type CutSource,
   describeKeyspace,
   type OpenedRange,
   type Registration,
@@ -22,12 +23,13 @@ import type { AdminPorts } from "../ports.ts";
 import { keyspaceViews } from "../status/overview.ts";
 import { CutCoordinator } from "./cut-coordinator.ts";
 import { describeGroups, findRegistered, syncFleet } from "./groups.ts";
+import { outsideRestores } from "./holds.ts";
 import { ClusterIdStore } from "./id-store.ts";
 import { leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
 
 /** Finds the leader of each hash range and scans it, retrying while shards or leaders change. */
 export class ClusterSource implements BackupSource {
-  readonly cuts: CutCoordinator;
+  readonly cuts: CutSource;
   readonly ids: ClusterIdStore;
   private readonly ports: AdminPorts;
   private readonly signal: AbortSignal | undefined;
@@ -36,7 +38,7 @@ export class ClusterSource implements BackupSource {
   constructor(ports: AdminPorts, signal?: AbortSignal) {
     this.ports = ports;
     this.signal = signal;
-    this.cuts = new CutCoordinator(ports, signal);
+    this.cuts = outsideRestores(ports, new CutCoordinator(ports, signal), signal);
     this.ids = new ClusterIdStore(ports, signal);
   }
 

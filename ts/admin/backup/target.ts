@@ -28,6 +28,7 @@ import {
 import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 import { isSavedGroup, savedNameOf } from "../backup-file/group-names.ts";
 import type {
+  HeldKeyspace,
   PlacedEntries,
   Registration,
   RestoreStep,
@@ -38,6 +39,7 @@ import type {
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
+import { holdKeyspaces, releaseKeyspaces } from "./holds.ts";
 import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
@@ -187,27 +189,20 @@ export class ClusterTarget implements RestoreTarget {
     await this.ports.commitEntries({ name, number }, keyed, this.signal);
   }
 
-  async hold(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
+  async hold(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void> {
+    const own = keyspaces.filter((it) => !isGroup(it));
+    await holdKeyspaces(this.ports, own, by, this.signal);
     // A group is written in one step, so only restore points have to wait.
     await holdPoints(this.ports, this.groupIds(keyspaces), true);
-    const entries = keyspaces
-      .filter((it) => !isGroup(it))
-      .map((keyspace) => findRegistered(this.ports, keyspace, "restore"));
-    // The end of an import must not release an unfinished restore.
-    const free = entries.filter(
-      ({ settings }) => by === "restore" || settings.hold?.by !== "restore",
-    );
-    await this.setHolds(free, { by, since: Date.now() });
   }
 
-  async release(keyspaces: readonly Registration[], by: RestoreHold["by"]): Promise<void> {
-    const held = keyspaces.filter(({ name, number }) => {
-      if (isSavedGroup(name)) return false;
-      const entry = this.ports.directory().keyspaces.get(name);
-      return entry?.settings.hold?.by === by && entry.number === (number ?? entry.number);
+  async release(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void> {
+    const own = keyspaces.filter(({ name, number }) => {
+      const entry = isSavedGroup(name) ? undefined : this.ports.directory().keyspaces.get(name);
+      return entry !== undefined && entry.number === (number ?? entry.number);
     });
-    if (by === "restore") for (const { name } of held) await this.ports.completeIndexes(name);
-    await this.setHolds(held, null);
+    if (by === "restore") for (const { name } of own) await this.ports.completeIndexes(name);
+    await releaseKeyspaces(this.ports, own, by);
     await holdPoints(this.ports, this.groupIds(keyspaces), false);
   }
 
@@ -220,24 +215,15 @@ export class ClusterTarget implements RestoreTarget {
     const { ports } = this;
     await ports.directoryCommand(emptyReport(Date.now()));
     const held = [...ports.directory().keyspaces.values()].filter(({ settings }) => settings.hold);
-    for (const keyspace of held) await this.mark(keyspace, "finish");
-    await this.setHolds(held, null);
+    for (const { name, number } of held) {
+      await this.mark({ name, number }, "finish");
+      await ports.directoryCommand({ type: "setKeyspaceOptions", name, options: { hold: null } });
+    }
+    await ports.spreadHolds();
     await syncFleet(ports);
     const groups = heldGroups(ports.fleet());
     await holdPoints(ports, ports.fleet().restorePoints?.heldGroups ?? [], false);
     return [...held.map(({ name }) => name), ...groups.map(savedNameOf)].sort();
-  }
-
-  private async setHolds(
-    keyspaces: readonly Registration[],
-    hold: RestoreHold | null,
-  ): Promise<void> {
-    const { ports } = this;
-    if (!ports.hasDirectory && keyspaces.length === 0) return;
-    const set = ({ name }: Registration) =>
-      ports.directoryCommand({ type: "setKeyspaceOptions", name, options: { hold } });
-    await Promise.all(keyspaces.map(set));
-    await ports.spreadHolds();
   }
 
   async mark(keyspace: Registration, step: RestoreStep): Promise<void> {

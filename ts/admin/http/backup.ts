@@ -15,6 +15,7 @@ import type {
   BackupSource,
   CutHandle,
   CutKeyspace,
+  HeldKeyspace,
   KeyspaceDescription,
   Registration,
   RestoreStep,
@@ -157,8 +158,9 @@ function records(body: Body, name: string): readonly Body[] {
   throw invalidInput(`${name} must be an array of objects`);
 }
 
-function registrations(body: Body): readonly Registration[] {
+function registrations(body: Body): readonly HeldKeyspace[] {
   return records(body, "keyspaces").map((keyspace) => ({
+    blocks: keyspace.blocks === undefined ? undefined : text(keyspace, "blocks"),
     name: text(keyspace, "name"),
     number: keyspace.number === undefined ? undefined : number(keyspace, "number"),
   }));

@@ -24,9 +24,12 @@ export function describeHolds(
     if (since === undefined) return [];
     const names = held.slice(0, NAMES_MAX).map(({ name }) => name);
     if (held.length > NAMES_MAX) names.push(`${held.length - NAMES_MAX} more`);
-    const work = by === "restore" ? "schedules, alarms and hooks" : "schedules and alarms";
+    const blocks = held.some(({ settings }) => settings.hold?.blocks);
+    const jobs =
+      by === "restore" ? "jobs, schedules, alarms and hooks" : "jobs, schedules and alarms";
+    const work = blocks ? `writes, snapshots, backups, ${jobs} in the restored keys` : jobs;
     return [
-      `the jobs, ${work} of ${names.join(", ")} wait for the ${by} that began at ` +
+      `the ${work} of ${names.join(", ")} wait for the ${by} that began at ` +
         `${new Date(since).toISOString()}. If it was interrupted, run it again, or ${ABANDON_ADVICE}`,
     ];
   });

@@ -4,6 +4,13 @@ import { type Key, keyIdentity } from "./key.ts";
 /** The types of key that have prefixes. */
 export type KeyPrefix = string | Uint8Array | readonly Key[];
 
+/** The keys with a prefix, or all keys, that a restore blocks. The bounds are ordered keys. */
+export interface BlockedKeys {
+  readonly prefix?: KeyPrefix;
+  readonly lower: string;
+  readonly upper: string;
+}
+
 /** Selects the same keys as the `prefix` of an ordered listing. */
 export function hasPrefix(key: Key, prefix: KeyPrefix): boolean {
   if (typeof prefix === "string") return typeof key === "string" && key.startsWith(prefix);

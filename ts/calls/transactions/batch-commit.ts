@@ -468,7 +468,7 @@ export class BatchCommit implements Commit {
     else if (failure === "moved" || failure === "unavailable") this.divide(failure);
     // Without reads, nothing can be outdated: recovery has aborted the attempt.
     else if (failure === "outdated") this.regroup("regrouped", !this.hasReads);
-    else this.regroup(failure, true);
+    else this.regroup(failure, failure !== "restoring");
   }
 
   /** An error may be due to transactions that do not commit, so it must recur alone to count. */

@@ -252,8 +252,8 @@ export class Coordinator implements Committer {
   backOff(cause: RetryCause, limit: TimeLimit, willQueue = false): Promise<void> {
     // Like a lock, a lost batch is contention, and the next attempt queues for its keys.
     const failure = cause === "regrouped" ? "locked" : cause;
-    this.metrics.retries[failure]++;
-    return limit.backOff(willQueue ? "locked" : failure);
+    this.metrics.retries[failure === "restoring" ? "moved" : failure]++;
+    return limit.backOff(willQueue && failure !== "restoring" ? "locked" : failure);
   }
 
   /** A number that no attempt of this node has. */
@@ -422,6 +422,7 @@ export class Coordinator implements Committer {
           ...targetOf(keys),
         });
       case "retry":
+        if (reply.isRestoring) return "restoring";
         if (reply.reason === "moved") this.context.missed();
         for (const [at, operation] of reply.culprits ?? []) keys[at]?.blame(operation);
         distribute(reply, keys);

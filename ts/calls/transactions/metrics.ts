@@ -4,7 +4,7 @@ import { COMMAND_BUCKETS, Histogram } from "../../base/metrics/histogram.ts";
 import type { RetryReason } from "../../shard/protocol/transaction-messages.ts";
 
 /** Why an attempt was repeated. `unavailable`: a shard had no leader or did not answer. */
-export type AttemptFailure = RetryReason | "unavailable";
+export type AttemptFailure = RetryReason | "unavailable" | "restoring";
 
 /** Counts the transactions that this node coordinates, and the intents that it recovers. */
 export class TransactionMetrics {
@@ -12,7 +12,7 @@ export class TransactionMetrics {
   recoveries = 0;
   /** From the call to its outcome, including retries. */
   readonly durations: Histogram = new Histogram(COMMAND_BUCKETS);
-  readonly retries: Record<AttemptFailure, number> = {
+  readonly retries: Record<Exclude<AttemptFailure, "restoring">, number> = {
     outdated: 0,
     locked: 0,
     moved: 0,

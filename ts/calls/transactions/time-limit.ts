@@ -112,6 +112,8 @@ export class TimeLimit {
         return callError("NO_LEADER", outcome, target);
       case "moved":
         return callError("SHARD_TRANSITION_TIMEOUT", outcome, target);
+      case "restoring":
+        return callError("RESTORE_IN_PROGRESS", outcome, target);
       case "overloaded":
         return overloadError("transaction_bytes", target, outcome);
       default:

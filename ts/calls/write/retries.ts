@@ -9,7 +9,7 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import { COMMAND_REFUSAL, ROUTE_GROUP } from "../../replica/addon/frames.ts";
 import type { Refusal } from "../../replica/machine/machine.ts";
 import { isFinal } from "../../replica/machine/sessions.ts";
-import { currentStampIn } from "../../shard/protocol/refusals.ts";
+import { currentStampIn, isBeingRestored } from "../../shard/protocol/refusals.ts";
 import {
   type ClientContext,
   CONVERTING_GROUP,
@@ -56,6 +56,9 @@ export const WAITING_BYTES_MAX: number = 256 * 1024 * 1024;
  * bytes or more each.
  */
 export const REQUEST_WINDOW_MAX = 5_000_000;
+
+/** The interval at which a command asks whether a restore has finished. */
+const RESTORE_RETRY_MS = 200;
 
 /** Components shared with the `CommandSender`. */
 interface Shared {
@@ -277,7 +280,8 @@ export class RetryPolicy {
         this.moved(state, undefined);
         return;
       case "NOT_YET":
-        this.retryShard(state);
+        if (isBeingRestored(refusal)) this.awaitRestore(state);
+        else this.retryShard(state);
         return;
       case "BAD_STAMP":
         this.badStamp(state, currentStampIn(refusal));
@@ -345,6 +349,15 @@ export class RetryPolicy {
     }
     state.moves = 0;
     this.wait(state, state.call.shardLockRetryInterval);
+  }
+
+  private awaitRestore(state: SlowRequest): void {
+    this.metrics.retried("shard_transition", state.call.trace);
+    state.lockAttempts = 1;
+    const left = state.until - this.clock.now();
+    const jitter = retryJitterMs(this.refusals++, this.requests.slow.size);
+    if (left <= 0) this.giveUp(state, "RESTORE_IN_PROGRESS");
+    else this.wait(state, Math.min(left, RESTORE_RETRY_MS + jitter));
   }
 
   private retryLater(state: SlowRequest): void {

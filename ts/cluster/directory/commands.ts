@@ -59,10 +59,20 @@ export interface SetPolicy {
 export interface SetKeyspaceOptions {
   readonly type: "setKeyspaceOptions";
   readonly name: string;
+  /**
+   * The command fails with `INDEX_CONFLICT` unless the indexes have this version. 0.5.0 ignores this
+   * when it replays the log after a rollback, and the repeated command then corrects its state.
+   */
+  readonly ifIndexVersion?: number;
   /** Omitted options are unchanged. */
   readonly options: GroupOverrides &
     KeyspaceLabels &
-    Partial<Pick<KeyspaceSettings, "replicas" | "ordered" | "hold" | "keepsPolicy" | "decisions">>;
+    Partial<
+      Pick<
+        KeyspaceSettings,
+        "replicas" | "ordered" | "hold" | "indexes" | "keepsPolicy" | "decisions"
+      >
+    >;
 }
 
 /** Adds the indexes that a keyspace lacks, all or none. */

@@ -26,7 +26,7 @@ import type {
   SetKeyspaceOptions,
   SetPolicy,
 } from "./commands.ts";
-import { changeIndexes } from "./indexes.ts";
+import { changeIndexes, indexesOf } from "./indexes.ts";
 import { replayPlan } from "./plan-replay.ts";
 import { addKeyspace, advance, cancelKeyspace, claim, fail, withoutSender } from "./progress.ts";
 import { startRequestedTransfer } from "./requested-transfers.ts";
@@ -188,6 +188,9 @@ function setKeyspaceOptions(state: DirectoryState, command: SetKeyspaceOptions):
   const { name, options } = command;
   const entry = state.keyspaces.get(name);
   if (!entry) return refuse(state, "NO_SUCH_KEYSPACE", `no keyspace ${name}`);
+  const { version } = indexesOf(entry);
+  if (version !== (command.ifIndexVersion ?? version))
+    return refuse(state, "INDEX_CONFLICT", `the indexes of ${name} have changed`);
   const settings = { ...entry.settings, ...options };
   return [{ ok: true }, withKeyspace(state, { ...entry, settings })];
 }

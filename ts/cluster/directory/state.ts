@@ -4,6 +4,7 @@
  * It describes the intended layout; each shard is the authority on the range it owns. Once a
  * keyspace has a shard, its ranges partition the hash space.
  */
+import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
 import { isInMemory } from "../../base/durability.ts";
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
@@ -62,6 +63,8 @@ export interface RestoreHold {
   readonly by: "restore" | "import";
   /** When it began, in Unix milliseconds. */
   readonly since: number;
+  /** The keys that restores overwrite. They take no other writes, and no snapshot or backup reads them. */
+  readonly blocks?: readonly BlockedKeys[];
 }
 
 /** A change that the automatic policy has made. */

@@ -30,20 +30,25 @@ export class DirectorySync {
       // A starting member catches up in `init`.
       if (local.isInitialized) await syncDirectoryReplica(core);
       if (typeof removed === "string") await this.untilClosed(removed);
-      return null;
+      return true;
     });
   }
 
   /**
    * Waits until the other members know the directory's committed changes. If the keyspace `removed`
    * is given, also until its replicas are closed, since they would answer callers with old routes.
+   * Returns the members that answered as 0.5.0 does.
    */
-  async spread(removed?: string): Promise<void> {
+  async spread(removed?: string): Promise<number[]> {
     const { fleet, nodeId, calls, controller } = this.core;
     const unreachable = controller.unreachableNodes();
     const others = [...fleet.nodes.keys()].filter((id) => id !== nodeId && !unreachable.has(id));
     const replies = others.map((id) => calls.call(id, { type: CALL, removed }, SYNC_TIMEOUT_MS));
-    await Promise.allSettled([...replies, removed !== undefined && this.untilClosed(removed)]);
+    const closed = removed !== undefined && this.untilClosed(removed);
+    const answers = await Promise.allSettled([...replies, closed]);
+    return others.filter(
+      (_, at) => answers[at]?.status === "fulfilled" && answers[at].value === null,
+    );
   }
 
   private async untilClosed(name: string): Promise<void> {

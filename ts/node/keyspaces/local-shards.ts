@@ -1,6 +1,10 @@
 /** The shards that a node hosts. */
 import { pause } from "../../base/flow/deadline.ts";
-import { type DirectoryState, HASH_SPACE } from "../../cluster/directory/state.ts";
+import {
+  type DirectoryState,
+  HASH_SPACE,
+  type RestoreHold,
+} from "../../cluster/directory/state.ts";
 import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
 import type { NativeShardSettings } from "../../replica/addon/shard-descriptor.ts";
 import type { Replica } from "../../replica/host/replica.ts";
@@ -125,7 +129,7 @@ export class LocalShards {
       : undefined;
     // An import runs beside live traffic, whose commands would fail once a held hook's backlog is full.
     const hold = this.registry.directory?.keyspaces.get(shard.keyspace)?.settings.hold;
-    const isHeld = hold?.by === "restore";
+    const isHeld = hold?.by === "restore" && !isByPrefix(hold);
     const observer =
       keyspace && hook ? new HookObserver(hook, keyspace, replica.name, this.core, isHeld) : null;
     shard.observer = observer;
@@ -135,18 +139,24 @@ export class LocalShards {
   /** Passes a keyspace's policy and settings to its local shards. */
   configure(name: string): void {
     const { number, policy, settings } = this.registry.directory?.keyspaces.get(name) ?? {};
-    const heldSince = settings?.hold?.since ?? null;
-    if (heldSince !== null) this.holds.watch();
+    const hold = settings?.hold;
+    const heldSince = hold && !isByPrefix(hold) ? hold.since : null;
+    if (hold) this.holds.watch();
     for (const shard of this.registry.byName.get(name)?.shards.values() ?? []) {
       shard.loadPerQueryToMissingKey = policy?.loadPerQueryToMissingKey ?? 0;
       // An outdated directory may list a removed namesake, whose indexes the shard would keep for good.
       const isOwn = (this.numbers.get(shard) ?? number) === number;
       if (isOwn && settings?.ordered) shard.indexBuilder.enable();
       if (isOwn && settings?.indexes) shard.setIndexes(settings.indexes);
-      if (shard.heldSince === heldSince) continue;
-      shard.hold(heldSince);
+      if (shard.heldSince === heldSince && shard.blocked === hold?.blocks) continue;
+      shard.hold(heldSince, hold?.blocks);
       const replica = this.core.host.replica(shard.group);
       if (replica?.machine === shard) this.observe(replica, shard);
     }
   }
+}
+
+/** Whether only some tenants are being overwritten, so that the others' alarms and hooks continue. */
+function isByPrefix({ blocks }: RestoreHold): boolean {
+  return blocks?.every(({ prefix }) => prefix !== undefined) === true;
 }

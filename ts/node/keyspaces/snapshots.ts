@@ -1,4 +1,5 @@
 /** The caller's side of snapshot reads. */
+
 import type { SnapshotCut } from "../../admin/backup/cut-coordinator.ts";
 import { isMemberUnavailable, RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
@@ -26,6 +27,7 @@ import {
 import { callWithBackpressure } from "../../calls/rpc/large-calls.ts";
 import type { SnapshotSettings } from "../../config/options/call-options.ts";
 import { Refusal, type Result } from "../../replica/machine/machine.ts";
+import { isBeingRestored } from "../../shard/protocol/refusals.ts";
 import type { Core } from "../core/core.ts";
 import type { SnapshotCuts, SnapshotKeyspaceId } from "./snapshot-cuts.ts";
 
@@ -36,6 +38,8 @@ export const SNAPSHOT_RUNS_MAX = 5;
 /** How long a snapshot waits for its shards to have leaders. */
 const OPEN_WAIT_MS = 10_000;
 const OPEN_RETRY_MS = 20;
+/** The wait after the first run that met a restore. Each further one waits this much longer. */
+const RESTORE_WAIT_MS = 500;
 
 /** A cut, and the number of this process's snapshots that use it. */
 interface SharedCut {
@@ -91,6 +95,9 @@ export class Snapshots {
           run?.end();
           this.leave(shared);
         }
+        const { loss } = run;
+        if (loss?.code === "RESTORE_IN_PROGRESS")
+          await inTime(pause(RESTORE_WAIT_MS * runs, settings.signal), () => loss);
       }
     } finally {
       this.running--;
@@ -277,6 +284,8 @@ class SnapshotRun implements PinnedReads {
     if (result === ENDED)
       throw callError(call.signal?.aborted ? "ABORTED" : "TIMEOUT", "not applied", { keyspace });
     if (!(result instanceof Refusal)) return result;
+    if (isBeingRestored(result))
+      throw this.lose(callError("RESTORE_IN_PROGRESS", "not applied", { keyspace }));
     if (result.code === "QUERY_FAILED") throw queryError(result, { keyspace });
     throw new RaftKVError("INTERNAL", result.message, { keyspace });
   }

@@ -298,7 +298,7 @@ export class NodeAdminPorts implements AdminPorts {
     });
   }
 
-  spreadHolds(): Promise<void> {
+  spreadHolds(): Promise<number[]> {
     return this.keyspaces.sync.spread();
   }
 

@@ -1,6 +1,7 @@
 /** Dispatches commands on a shard's leader and handles gaining and losing leadership. */
 
 import { identityOfEncoded } from "../../base/codec/key.ts";
+import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
@@ -32,8 +33,9 @@ import type { Expiry } from "../module/expiry.ts";
 import type { ShardObserver } from "../module/observer.ts";
 import type { CommandId } from "../protocol/command-id.ts";
 import type { HostedShard } from "../protocol/hosted-shard.ts";
-import { unreadableRefusal } from "../protocol/refusals.ts";
+import { beingRestored, unreadableRefusal } from "../protocol/refusals.ts";
 import type { ClearCommand, ShardCommand, ShardReply } from "../protocol/requests.ts";
+import { blocksKey } from "../protocol/restore-scope.ts";
 import { AlarmDispatcher, ExpiryScanner, QueryExpiry } from "./expiry/expiry.ts";
 import { Intake, OpenTickets } from "./intake/intake.ts";
 import { beingMoved } from "./read/reads.ts";
@@ -60,6 +62,7 @@ export interface LeadershipContext
   readonly shard: HostedShard & {
     load: number;
     readonly heldSince: number | null;
+    readonly mayBeBlocked: readonly BlockedKeys[];
     readonly applied: number;
   };
   readonly keys: KeyCache;
@@ -198,6 +201,7 @@ export class Leadership {
       keys,
       queues: this.queues,
       range: () => shard.range,
+      blocked: () => shard.mayBeBlocked,
       spool: context.spool,
       puts: this.puts,
       hashOf: context.hashOf,
@@ -222,6 +226,7 @@ export class Leadership {
     });
     this.alarms = new AlarmDispatcher({
       tick: () => this.clock.tick(),
+      shard,
       keys,
       heap: context.heap,
       queues,
@@ -665,7 +670,8 @@ export class Leadership {
   /** Dispatches a keyed command. A resumed one runs even if a bulk operation has arrived since. */
   private dispatch(call: Call): void {
     const { shard, keys } = this.context;
-    if (shard.owns(call.hash)) {
+    const isOwned = shard.owns(call.hash);
+    if (isOwned && (shard.blocked === undefined || !this.isBlocked(call))) {
       // The state machine would also find it stale, and refuse the whole batch.
       if (call.request < call.sender.acknowledged) this.settled(call, stale());
       else this.queues.take(keys.get(call), call);
@@ -675,10 +681,21 @@ export class Leadership {
     const key = keys.findOf(call);
     if (key !== undefined && !key.isIdle) key.wait(call);
     else if (call.ticket !== null) this.sendCall(call);
-    else this.settled(call, this.context.outside(call.hash) ?? beingMoved());
+    else
+      this.settled(
+        call,
+        isOwned ? beingRestored() : (this.context.outside(call.hash) ?? beingMoved()),
+      );
   }
 
-  /** Logs a command on an unowned or locked key, to be parked, redirected or retried. */
+  /** Whether a restore blocks a command's key. Transactions are checked before they claim theirs. */
+  private isBlocked(call: Call): boolean {
+    const { shard, keys } = this.context;
+    if (shard.blocked === undefined || call.hasNoCaller || !shard.owns(call.hash)) return false;
+    return blocksKey(shard.blocked, keys.get(call).key);
+  }
+
+  /** Logs a command on an unowned, locked or blocked key, to be parked, redirected or retried. */
   private sendCall(call: Call): void {
     this.queues.send({
       call,
@@ -690,7 +707,10 @@ export class Leadership {
   }
 
   private answered(call: Call, answer: Answer): void {
-    if (answer === RUN_AGAIN) this.dispatch(call);
+    const mustWait =
+      answer === RUN_AGAIN || (answer instanceof Refusal && answer.code === "NOT_YET");
+    if (mustWait && this.isBlocked(call)) this.settled(call, beingRestored());
+    else if (answer === RUN_AGAIN) this.dispatch(call);
     else if (answer === AWAITS_TRANSFER) this.parked.add(call);
     else this.settled(call, answer);
   }

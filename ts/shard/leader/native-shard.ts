@@ -1,6 +1,7 @@
 /** The JavaScript side of a shard whose state lives in the engine. */
 
 import { Reader, Writer, writeKey } from "../../base/codec/index.ts";
+import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
 import { captureValue, shareCaptured } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
@@ -54,6 +55,7 @@ import type {
   ShardReply,
   StatisticsReply,
 } from "../protocol/requests.ts";
+import { EVERY_KEY } from "../protocol/requests.ts";
 import { planRestore } from "../protocol/restore.ts";
 import type { HashRange } from "../protocol/status.ts";
 import { KeyLookup } from "../read-cache/key-lookup.ts";
@@ -130,6 +132,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private currentObserver: ShardObserver | null = null;
   /** When the restore that holds the keyspace began, or `null`. */
   heldSince: number | null = null;
+  blocked: readonly BlockedKeys[] | undefined = undefined;
   /** The module as it was bound, and the variant of it that runs. */
   private boundModule: ValuePerKey;
   module: ValuePerKey;
@@ -258,7 +261,13 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private get mayAllowPuts(): boolean {
     if (this.module.asPut === undefined || this.leaderInfo === null || !this.mayServe) return false;
     if (this.unique.isBehind || this.unique.obstacles.readers.size > 0) return false;
+    if (this.blocked !== undefined) return false;
     return this.currentObserver === null && this.expiry === null && this.heldSince === null;
+  }
+
+  /** `blocked`, or all keys while this node's directory lags behind the shard's log. */
+  get mayBeBlocked(): readonly BlockedKeys[] {
+    return this.unique.isBehind ? [EVERY_KEY] : (this.blocked ?? []);
   }
 
   /** The local replica's status. */
@@ -316,7 +325,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
   }
 
   /** Holds the alarms and the work that the module hands out, or releases them with `null`. */
-  hold(since: number | null): void {
+  hold(since: number | null, blocked?: readonly BlockedKeys[]): void {
+    this.blocked = blocked;
     this.heldSince = since;
     this.replaceModule(this.boundModule);
     this.leadership.puts.update();

@@ -1,5 +1,7 @@
 /** A shard as the read path and its own components see it. */
+
 import type { Key, KeyIdentity } from "../../base/codec/index.ts";
+import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
 import type { ReadGate, StateMachine } from "../../replica/machine/machine.ts";
 import type { Expiry } from "../module/expiry.ts";
 import type { ShardObserver } from "../module/observer.ts";
@@ -22,6 +24,8 @@ export interface HostedShard extends StateMachine, Shard {
   /** Decides whether this node may serve reads. `null` until the shard has a replica. */
   gate: ReadGate | null;
   readonly keyspace: string;
+  /** The keys that unfinished restores overwrite. */
+  readonly blocked?: readonly BlockedKeys[] | undefined;
   /**
    * Whether the local directory lists this shard. An unlisted shard may belong to an earlier or
    * later keyspace of the same name, so its entries are invisible.

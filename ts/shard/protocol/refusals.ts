@@ -66,3 +66,15 @@ export function keyLocked(): Refusal {
 export function isKeyLocked({ code, message }: Refusal): boolean {
   return code === "NOT_YET" && message === KEY_LOCKED;
 }
+
+const BEING_RESTORED = "a restore is overwriting the key";
+
+/** The refusal for a call in the scope of a restore. Callers of 0.5.0 retry it like any `NOT_YET`. */
+export function beingRestored(): Refusal {
+  return new Refusal("NOT_YET", BEING_RESTORED);
+}
+
+/** Recognizes the refusal of `beingRestored`. */
+export function isBeingRestored({ code, message }: Refusal): boolean {
+  return code === "NOT_YET" && message === BEING_RESTORED;
+}

@@ -188,6 +188,8 @@ export type TransactionReply =
   | {
       readonly type: "retry";
       readonly reason: RetryReason;
+      /** With `moved`: a restore blocks one of the keys. */
+      readonly isRestoring?: true;
       readonly culprits?: readonly Culprit[];
       /** Set if one of the `members` had another outcome than it must. Only refusals are filled in. */
       readonly results?: readonly PackedAnswer[];

@@ -62,6 +62,12 @@ it("a signal ends a backup and a restore that wait for a shard", async () => {
   using opening = vi.spyOn(ClusterSource.prototype, "open");
   using placing = vi.spyOn(ClusterTarget.prototype, "place");
   using listing = vi.spyOn(ClusterIdStore.prototype, "list");
+  const signalOfHold = AbortSignal.timeout(500);
+  const options = { signal: signalOfHold, overwrite: true };
+  await expectCode(() => fleet.admin.restore(join(folder, "first"), options), "ABORTED");
+  // Nothing was written, so the keyspace is not left blocked.
+  expect(await fleet.admin.abandonRestore()).toEqual([]);
+  using _ = vi.spyOn(ClusterTarget.prototype, "hold").mockResolvedValue();
   const early = new AbortController();
   const planning = fleet.admin.restore(join(folder, "first"), {
     signal: early.signal,

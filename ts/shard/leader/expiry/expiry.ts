@@ -1,4 +1,5 @@
 /** Triggers TTL expiry and due alarms, in the background and on reads. */
+
 import { RaftKVError } from "../../../base/errors.ts";
 import { onClockJump } from "../../../base/flow/clock-jumps.ts";
 import { Slice, scheduler, UNBLOCKED_SLICE_MS } from "../../../base/flow/scheduler.ts";
@@ -7,6 +8,7 @@ import type { CachedKey } from "../../cache/cached-key.ts";
 import type { CacheEvictor, KeyCache } from "../../cache/key-cache.ts";
 import { type Expiry, expiryAfterQuery } from "../../module/expiry.ts";
 import type { HostedShard } from "../../protocol/hosted-shard.ts";
+import { blocksKey } from "../../protocol/restore-scope.ts";
 import type { ShardClock } from "../shard-clock.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
@@ -205,6 +207,7 @@ export class ExpiryScanner {
 
 /** The dependencies of `AlarmDispatcher`. */
 export interface AlarmDispatcherContext {
+  readonly shard: Pick<HostedShard, "blocked">;
   readonly queues: KeyQueues;
   readonly keys: KeyCache;
   readonly heap: CacheEvictor;
@@ -243,7 +246,7 @@ export class AlarmDispatcher {
 
   /** Fires alarms until the slice is over. Returns whether it needs another slice. */
   private fire(due: Iterator<CachedKey, void>, onApplied: () => void, slice: Slice): boolean {
-    const { queues, heap, bulk, tick, flush } = this.context;
+    const { shard, queues, heap, bulk, tick, flush } = this.context;
     if (this.due !== due) return false;
     if (bulk.isBlocking) {
       bulk.hold(() => this.start(due, onApplied));
@@ -257,14 +260,15 @@ export class AlarmDispatcher {
       fired++
     ) {
       const { value: key } = due.next();
-      if (key) queues.catchUp(key);
-      else isDone = true;
+      if (!key) isDone = true;
+      else if (!shard.blocked || !blocksKey(shard.blocked, key.key)) queues.catchUp(key);
       if (queues.isFull) flush();
     }
     flush();
     heap.trim();
-    // Nothing may be in flight yet if the values are still loading.
-    if (isDone && !queues.onceApplied(onApplied)) setTimeout(onApplied, EXPIRY_POLL_MS_MIN).unref();
+    // Nothing may be in flight yet if the values are still loading. Blocked alarms stay due.
+    if (isDone && (shard.blocked || !queues.onceApplied(onApplied)))
+      setTimeout(onApplied, EXPIRY_POLL_MS_MIN).unref();
     return !isDone;
   }
 }

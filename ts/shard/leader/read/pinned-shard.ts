@@ -1,4 +1,5 @@
 /** Answers snapshot reads from a pinned view of a shard. */
+
 import {
   decodeValue,
   encodeValue,
@@ -7,6 +8,7 @@ import {
   Writer,
   writeKey,
 } from "../../../base/codec/index.ts";
+import type { BlockedKeys } from "../../../base/codec/key-prefix.ts";
 import type { Binding } from "../../../replica/addon/binding.ts";
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
@@ -15,7 +17,9 @@ import { type CommittedKey, committedOf, expiryFieldOf } from "../../cache/commi
 import type { ValuePerKey } from "../../module/module.ts";
 import { type LoadCounter, queryContext, runQueryWithExpiry } from "../../module/query.ts";
 import type { LookupKey } from "../../protocol/hosted-shard.ts";
+import { beingRestored } from "../../protocol/refusals.ts";
 import type { ShardRead } from "../../protocol/requests.ts";
+import { blocksKey, blocksSelection } from "../../protocol/restore-scope.ts";
 import type { HashRange } from "../../protocol/status.ts";
 import { ABSENT, checkListRead, type ListedShard, readList } from "./listing.ts";
 import { keysOf } from "./reads.ts";
@@ -30,6 +34,7 @@ export interface PinnedSource extends LoadCounter {
   readonly group: number;
   readonly range: HashRange;
   readonly module: ValuePerKey;
+  readonly mayBeBlocked: readonly BlockedKeys[];
 }
 
 /** The engine has no page only if the view lacks the index, which then never grows. */
@@ -54,6 +59,7 @@ export class PinnedShard implements ListedShard {
   readonly view: ShardView;
   private readonly source: PinnedSource;
   private readonly module: ValuePerKey;
+  private readonly blocked: readonly BlockedKeys[];
   private readonly engine: NativeEngine;
   private readonly context = queryContext(() => this.now);
   /** Redirects the engine calls of listings and counts to the view. */
@@ -71,6 +77,7 @@ export class PinnedShard implements ListedShard {
     this.group = source.group;
     this.range = { start: source.range.start, end: source.range.end };
     this.module = source.module;
+    this.blocked = source.mayBeBlocked;
   }
 
   /** Answers an encoded `ShardRead`, which may come from a client. @throws if the disk is unreadable */
@@ -103,7 +110,10 @@ export class PinnedShard implements ListedShard {
   }
 
   private replyTo(read: ShardRead): unknown {
-    const { engine, view, now, scans } = this;
+    const { engine, view, now, scans, blocked } = this;
+    const selection = "lower" in read ? read : undefined;
+    if (read.type === "answer" ? blocksKey(blocked, read.key) : blocksSelection(blocked, selection))
+      return beingRestored();
     switch (read.type) {
       case "answer":
         return this.answer(read.key as Key, read.argument);

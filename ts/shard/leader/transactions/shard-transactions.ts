@@ -1,4 +1,5 @@
 /** A shard leader's part in transactions. docs/internals/transactions.md has the protocol. */
+
 import { type Key, writeKey } from "../../../base/codec/key.ts";
 import { Reader } from "../../../base/codec/reader.ts";
 import { Writer, writeByte } from "../../../base/codec/writer.ts";
@@ -18,6 +19,7 @@ import {
   type Verdict,
   writeStepHead,
 } from "../../format/transactions.ts";
+import { blocksKey } from "../../protocol/restore-scope.ts";
 import {
   attemptName,
   type CommitRequest,
@@ -378,6 +380,7 @@ export class ShardTransactions {
     if (isPrepare ? this.pauses.isAny : this.pauses.has("handoff")) return retryFor("moved");
     if (this.isOverloadedFor(request)) return retryFor("overloaded");
     if (this.context.unique.isBehind) return retryFor("moved");
+    if (this.meetsRestore(request)) return { type: "retry", reason: "moved", isRestoring: true };
     const current = Math.floor(this.context.time.now / 1000);
     if (isPrepare && request.home[2] >= current + STAMP_LEAD_SECONDS_MAX)
       return { type: "badStamp", current };
@@ -388,6 +391,13 @@ export class ShardTransactions {
       keys.push(cached);
     }
     return keys;
+  }
+
+  /** Reads count too, since their results may be written elsewhere. The restore's own writes pass. */
+  private meetsRestore({ type, keys }: KeyedRequest): boolean {
+    const { blocked } = this.context.shard;
+    if (blocked === undefined || type === "reserve") return false;
+    return keys.some(([key, [first]]) => first?.[2] !== true && blocksKey(blocked, key));
   }
 
   /** Stuck intents and records must not block the transactions that stay within this shard. */

@@ -1,4 +1,5 @@
 /** How a bulk operation proposes its entry and confirms its result through the log. */
+import type { BlockedKeys } from "../../../base/codec/key-prefix.ts";
 import { Reader } from "../../../base/codec/reader.ts";
 import { encodeValue } from "../../../base/codec/value.ts";
 import type { KeyHash, NativeEngine } from "../../../replica/addon/engine-types.ts";
@@ -40,6 +41,8 @@ export interface BulkOperationsContext {
   now(): number;
   /** The range that the shard owns. */
   range(): HashRange;
+  /** The keys that only a restore may change. */
+  blocked(): readonly BlockedKeys[];
   /** The refusal for a hash that the shard does not own, or `null`. */
   outside(hash: number): Refusal | null;
   /** Resumes work outside an engine event. */

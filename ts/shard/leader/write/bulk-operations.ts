@@ -1,10 +1,12 @@
 /** Schedules a shard's bulk operations: commands on all keys, `clear` and restores. */
+
 import type { MaybePromise } from "../../../replica/addon/pages.ts";
 import { Refusal } from "../../../replica/machine/machine.ts";
 import type { Call } from "../../commands/calls.ts";
-import { keyLocked } from "../../protocol/refusals.ts";
+import { beingRestored, keyLocked } from "../../protocol/refusals.ts";
 import type { ClearCommand, ShardCommand } from "../../protocol/requests.ts";
 import { NOTHING_PLACED, type PlaceCommand } from "../../protocol/restore.ts";
+import { blocksSelection } from "../../protocol/restore-scope.ts";
 import { beingMoved } from "../read/reads.ts";
 import {
   type AllWithinCommand,
@@ -122,6 +124,12 @@ export class BulkOperations {
     }
     if (isAnswered(this.context, call, null)) return true;
     if (command.type === "place") return place(this.context, call, command);
+    if (
+      blocksSelection(this.context.blocked(), command.type === "clear" ? command : command.bounds)
+    ) {
+      this.context.settled(call, beingRestored());
+      return true;
+    }
     const waits = operation.disk === "was read";
     if (command.type === "clear")
       return this.withPage(

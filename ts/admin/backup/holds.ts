@@ -1,0 +1,200 @@
+/** Sets and ends the holds of restores and imports, and keeps backups out of their scope. */
+
+import { decodeValue } from "../../base/codec/index.ts";
+import type { BlockedKeys, KeyPrefix } from "../../base/codec/key-prefix.ts";
+import { isTransient, RaftKVError } from "../../base/errors.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
+import { VERSION } from "../../base/version.ts";
+import { callError, DEFAULT_CALL_MS } from "../../calls/call.ts";
+import { emptyReport } from "../../cluster/directory/commands.ts";
+import { indexesOf } from "../../cluster/directory/indexes.ts";
+import type { RestoreHold } from "../../cluster/directory/state.ts";
+import { routedShards } from "../../cluster/groups/availability.ts";
+import { boundsOfPrefix } from "../../config/options/list-options.ts";
+import {
+  EVERY_KEY,
+  type KeyBounds,
+  type PlacedReply,
+  shardCommand,
+} from "../../shard/protocol/requests.ts";
+import type { CutSource, HeldKeyspace, Registration } from "../backup-file/ports.ts";
+import type { AdminPorts } from "../ports.ts";
+import { findRegistered } from "./groups.ts";
+
+/** Parts whose keys are independent, and whose users would lose leases that they cannot renew. */
+const NEVER_BLOCKED: readonly unknown[] = ["locks", "presence", "schedules"];
+
+/** Resolves once nobody else can change the keys that it `blocks`. @throws `UPGRADE_REQUIRED` */
+export async function holdKeyspaces(
+  ports: AdminPorts,
+  keyspaces: readonly HeldKeyspace[],
+  by: RestoreHold["by"],
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const blocking = keyspaces.filter((it) => blockedBy(ports, it));
+  if (blocking.length > 0) await checkMembers(ports);
+  const free = new Set<string>();
+  await changeHolds(ports, keyspaces, (hold, own, name) => {
+    if (hold?.blocks === undefined && hold?.by !== "restore") free.add(name);
+    else free.delete(name);
+    // The end of an import must not release an unfinished restore.
+    if (by === "import" && hold?.by === "restore") return hold;
+    const others = hold?.blocks?.filter((it) => !covers(own, it)) ?? [];
+    const blocks = own ? [...others, own] : others;
+    return { by, since: Date.now(), ...(blocks.length > 0 && { blocks }) };
+  });
+  try {
+    await Promise.all(blocking.map((keyspace) => drain(ports, keyspace, signal)));
+  } catch (error) {
+    // Nothing has been written, so an unavailable shard must not leave the others blocked.
+    await releaseKeyspaces(
+      ports,
+      keyspaces.filter(({ name }) => free.has(name)),
+      by,
+    );
+    throw error;
+  }
+}
+
+/** Keys stay blocked unless this restore has covered them. @throws if its own hold has ended */
+export async function releaseKeyspaces(
+  ports: AdminPorts,
+  keyspaces: readonly HeldKeyspace[],
+  by: RestoreHold["by"],
+): Promise<void> {
+  await changeHolds(ports, keyspaces, (hold, own, keyspace) => {
+    if (own && !hold?.blocks?.some((it) => covers(it, own))) {
+      const message = `keyspace ${keyspace} took writes before the restore had finished, because it was abandoned or another one ended`;
+      throw new RaftKVError("BACKUP_FAILED", message, { keyspace });
+    }
+    if (hold?.by !== by) return hold;
+    const blocks = hold.blocks?.filter((it) => !covers(own, it)) ?? [];
+    return blocks.length === 0 ? null : { ...hold, blocks };
+  });
+}
+
+/** Lets `cuts` take a cut only while no restore overwrites its keys, and else throw `RESTORE_IN_PROGRESS`. */
+export function outsideRestores(
+  ports: AdminPorts,
+  cuts: CutSource,
+  signal?: AbortSignal,
+): CutSource {
+  const take: CutSource["take"] = async (keyspaces, ...options) => {
+    const entries = () =>
+      keyspaces.flatMap(({ name }) => ports.directory().keyspaces.get(name) ?? []);
+    const versions = () =>
+      entries()
+        .map((it) => indexesOf(it).version)
+        .join();
+    if (!ports.hasDirectory) return cuts.take(keyspaces, ...options);
+    for (const deadline = new Deadline(DEFAULT_CALL_MS); ; await pause(BACKUP_OWNER_POLL_MS)) {
+      signal?.throwIfAborted();
+      const [held, before] = [entries().find(({ settings }) => settings.hold?.blocks), versions()];
+      if (held && deadline.isOver())
+        throw callError("RESTORE_IN_PROGRESS", "not applied", { keyspace: held.name });
+      if (held) continue;
+      const cut = await cuts.take(keyspaces, ...options);
+      await ports.directoryCommand(emptyReport(Date.now())).catch(async (error: unknown) => {
+        await cuts.release(cut);
+        throw error;
+      });
+      // A restore may have begun, and even ended. Only another one, or a new index, repeats this.
+      if (versions() === before) return cut;
+      await cuts.release(cut);
+    }
+  };
+  return { take, renew: (cut) => cuts.renew(cut), release: (cut) => cuts.release(cut) };
+}
+
+function blockedBy(ports: AdminPorts, { name, blocks }: HeldKeyspace): BlockedKeys | undefined {
+  const kind = ports.directory().keyspaces.get(name)?.settings.builtIn?.kind;
+  if (blocks === undefined || NEVER_BLOCKED.includes(kind)) return undefined;
+  const prefix = decodeValue(Buffer.from(blocks, "base64")) as KeyPrefix | undefined;
+  return prefix === undefined ? EVERY_KEY : { ...boundsOfPrefix(prefix), prefix };
+}
+
+function covers(outer: KeyBounds | undefined, inner: KeyBounds): boolean {
+  return outer !== undefined && outer.lower <= inner.lower && inner.upper <= outer.upper;
+}
+
+/** A leader of 0.5.0 would go on taking writes. One that is down can be told only by its version. */
+async function checkMembers(ports: AdminPorts): Promise<void> {
+  const outdated = await ports.spreadHolds();
+  const nodes = ports.fleet().nodes.values();
+  const member = nodes.find(
+    ({ id, version }) => outdated.includes(id) || (version === "0.5.0" && version !== VERSION),
+  );
+  if (member === undefined) return;
+  const message = `${member.name} runs raft-kv 0.5.0, which cannot keep writes away from a restore that overwrites. Finish the upgrade, or restore only the missing keys`;
+  throw new RaftKVError("UPGRADE_REQUIRED", message, { node: member.name });
+}
+
+/**
+ * A change of the blocked keys also raises the version of the keyspace's indexes. Shards log that
+ * version, and a leader takes no writes while its directory replica has an older one.
+ */
+async function changeHolds(
+  ports: AdminPorts,
+  keyspaces: readonly HeldKeyspace[],
+  change: (
+    hold: RestoreHold | null,
+    own: BlockedKeys | undefined,
+    name: string,
+  ) => RestoreHold | null,
+): Promise<void> {
+  if (keyspaces.length === 0) return;
+  await ports.directoryCommand(emptyReport(Date.now()));
+  const changeOne = async (keyspace: HeldKeyspace): Promise<unknown> => {
+    const { name, settings } = findRegistered(ports, keyspace, "restore");
+    const hold = change(settings.hold ?? null, blockedBy(ports, keyspace), name);
+    const command = { type: "setKeyspaceOptions", name, options: { hold } } as const;
+    if (hold === (settings.hold ?? null)) return;
+    if (!(hold?.blocks ?? settings.hold?.blocks)) return ports.directoryCommand(command);
+    const { version, indexes } = indexesOf({ settings });
+    const options = { hold, indexes: { version: version + 1, indexes } };
+    // Each conflict means that another change has succeeded.
+    return ports
+      .directoryCommand({ ...command, options, ifIndexVersion: version })
+      .catch((error) =>
+        error.code === "INDEX_CONFLICT" ? changeOne(keyspace) : Promise.reject(error),
+      );
+  };
+  await Promise.all(keyspaces.map(changeOne));
+  await ports.spreadHolds();
+}
+
+/** Waits until each shard has logged the hold's version, and has finished its earlier writes. */
+async function drain(
+  ports: AdminPorts,
+  keyspace: Registration,
+  signal: AbortSignal | undefined,
+): Promise<void> {
+  const entry = () => findRegistered(ports, keyspace, "restore");
+  const { version } = indexesOf(entry());
+  const drainShard = async (from: number) => {
+    const { group = 0 } = routedShards(entry()).find(({ end }) => from < end) ?? {};
+    const logged = await ports.shardRead(group, { type: "indexed", from, index: 0 });
+    if (logged.type !== "indexed" || (logged.version ?? 0) < version) return from;
+    // A bulk operation runs once no key is locked, and no command or put is in flight.
+    const nothing = shardCommand.place(new Uint8Array(), true);
+    const { start, end } = (await ports.shardCommand(group, nothing)) as PlacedReply;
+    return start <= from ? Math.max(from, Math.min(end, logged.end)) : from;
+  };
+  const deadline = new Deadline(BACKUP_OWNER_WAIT_MS);
+  for (let from = 0; from < HASH_END;) {
+    signal?.throwIfAborted();
+    ports.checkFollows();
+    // A shard that has given the hash away refuses the read.
+    const end = await drainShard(from).catch((error) =>
+      isTransient(error) || ["INTERNAL", "NO_SUCH_SHARD"].includes(error.code)
+        ? from
+        : Promise.reject(error),
+    );
+    if (end > from) deadline.renew();
+    else if (deadline.isOver())
+      throw callError("NO_LEADER", "not applied", { keyspace: keyspace.name });
+    else await pause(BACKUP_OWNER_POLL_MS);
+    from = end;
+  }
+}
