@@ -403,13 +403,15 @@ export class AdminFunctions {
    * @param directory - The backup's directory, or `s3://bucket/prefix`.
    * @param options - What to restore and how, progress and cancellation. With `exact`, keys that the
    *   backup lacks are deleted.
-   * @returns Key counts for each keyspace. With `dryRun`, they say what would happen.
+   * @returns The clusters, the point, key counts for each keyspace, and what was left alone. With
+   *   `dryRun`, they say what would happen.
    * @throws `BACKUP_DAMAGED` or `BACKUP_FAILED`, as `backupStatus` does.
-   * @throws `RESTORE_CONFLICT` if a key has a different value and `overwrite` is not set. This is
-   *   checked before writing.
+   * @throws `RESTORE_CONFLICT` if a key has a different value and `overwrite` is not set, if a queue
+   *   has changed and `exact` is not set, or if its jobs keep running. This is checked before writing.
    * @throws `MODULE_NOT_BOUND` if no node has a keyspace's code.
    * @throws `UNIQUE_VIOLATION` if a unique index refuses a saved key. This is checked before writing.
-   * @throws `INVALID_ARGUMENT` if `exact`, `prefix` or `as` does not suit a built-in part.
+   * @throws `INVALID_ARGUMENT` if an option does not suit a built-in part, or if it is unclear which
+   *   cluster or keyspaces are meant. The message names the choices.
    * @throws `NO_SUCH_KEYSPACE` if a keyspace is removed during the restore.
    * @throws `NO_LEADER` if a shard stays without a leader.
    * @throws `ABORTED` if the signal is aborted.

@@ -148,8 +148,8 @@ export interface AdminPorts {
   ): Promise<void>;
   /** Whether this release has a built-in module, in that version or a later one. */
   canHost(builtIn: BuiltInId): boolean;
-  /** Runs a command on every key of a keyspace. */
-  commandOnAllKeys(keyspace: string, argument: unknown): Promise<void>;
+  /** Applies the `jobCounter` of a keyspace's module. Undefined if the key cannot be read. */
+  countJobs(keyspace: string): Promise<{ total: number; leased: number } | undefined>;
   /** Waits until the reachable members know which keyspaces are held. Returns those on 0.5.0. */
   spreadHolds(): Promise<number[]>;
   /** The `restoreMarker` of a keyspace's module, if this node knows the module. */

@@ -23,6 +23,6 @@ it("restores points of format 1", async () => {
   expect(await fleet.query("register", "read")).toBe(7);
 
   const time = points.find(({ keys }) => keys >= 100)?.time;
-  await fleet.admin.restore(location, { time, exact: true });
+  await fleet.admin.restore(points[0]?.location as string, { time, exact: true });
   expect(await some()).toEqual(Array(5).fill("first"));
 });

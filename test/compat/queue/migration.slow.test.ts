@@ -65,7 +65,7 @@ it("migrates a backup that is restored into an open queue", async () => {
   const node = await openNode();
   const queue = await open(node);
   await queue.pause();
-  await node.fleet.admin.restore(unpack("backup"), { overwrite: true });
+  await node.fleet.admin.restore(unpack("backup"), { exact: true });
   await checkJobs(node, queue);
 });
 

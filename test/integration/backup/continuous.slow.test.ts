@@ -83,10 +83,10 @@ test("every point of running transfers has the total, through a split and the wr
   const node = await openNode();
   const bank = await openBank(node);
   const states = new Set<string>();
-  for (const { time } of points
+  for (const { time, location } of points
     .filter((point) => point.time >= Date.parse(opened.time))
     .slice(-6)) {
-    await node.fleet.admin.restore(backup.to, { time, exact: true });
+    await node.fleet.admin.restore(location, { time, exact: true });
     const balances = await Promise.all(ACCOUNTS.map((key) => bank.query(key, "balance")));
     expect(balances.reduce((sum, it) => (sum ?? 0) + (it ?? 0), 0)).toBe(12 * OPENING_BALANCE);
     states.add(balances.join());

@@ -188,11 +188,10 @@ it("copies a keyspace into a store without alarms, which a dry run does not crea
   await expect(restore({ as: "jobs" })).rejects.toMatchObject({ code: "INVALID_MODULE" });
 });
 
-it("returns a queue with an archive, copies it, and restores schedules", async () => {
+it("returns a queue with an archive and copies it", async () => {
   const node = await openNode();
   const { kv, fleet } = node;
   const queue = await openQueue<string>("jobs", { kv });
-  const schedules = await kv.openSchedules("schedules");
   const add = async (hundreds: number) => {
     for (const _ of range(0, hundreds))
       await queue.addMany(range(0, 100).map(() => ({ data: "x".repeat(20_000) })));
@@ -200,17 +199,15 @@ it("returns a queue with an archive, copies it, and restores schedules", async (
   await add(3);
   const directory = await backUp(node);
   await add(2);
-  await schedules.run("later", { every: HOUR_MS }, () => undefined);
   const restore = (name: string, options: object) =>
     fleet.admin.restore(directory, { keyspaces: [name], ...options });
-  const dryRun = () => restore("jobs", { overwrite: true, dryRun: true });
+  const dryRun = () => restore("jobs", { exact: true, dryRun: true });
   // Jobs move to keys of their own in the background.
   await expect.poll(async () => (await dryRun()).keyspaces[0]?.deleted).toBeGreaterThan(0);
   await restore("jobs", { exact: true });
   expect(await queue.counts()).toMatchObject({ waiting: 300 });
   await restore("jobs", { as: "jobs-before" });
   expect(await (await openQueue("jobs-before", { kv })).counts()).toMatchObject({ waiting: 300 });
-  expect((await restore("schedules", { exact: true })).keyspaces).toMatchObject([{ deleted: 1 }]);
   let done = 0;
   queue.work(() => void done++, { concurrency: 50 });
   await eventually("the jobs", () => done >= 300);
@@ -228,7 +225,7 @@ it("refuses options that are unsafe or do not suit a part, and changes nothing",
   const directory = await backUp(node);
   await store.set("new", 1);
   const refusals: [object, RegExp][] = [
-    [{ exact: true }, /locks from their holders. Select the other/],
+    [{ keyspaces: ["locks"], overwrite: true }, /with their holders. Select the other/],
     [{ exact: true, prefix: "a" }, /prefix needs the keyspaces/],
     [{ keyspaces: ["jobs"], prefix: ["waiting"] }, /cannot be restored by prefix/],
     [{ keyspaces: ["schedules"], as: "copy" }, /cannot be copied/],

@@ -139,29 +139,27 @@ it("keeps and reports a transaction of which only some writes are undone", async
   expect([await usage.query("a", null), await other.query("a", null)]).toEqual([1, 1]);
 });
 
-it.each([{ exact: true }, { overwrite: true }])(
-  "frees the IDs of jobs that %o drops",
-  async (options) => {
-    const { node, save, restore } = await openLedger("atomic");
-    const { kv } = node;
-    const queue = await openQueue<string>("mails", { kv });
-    const enqueue = () =>
-      kv
-        .atomic()
-        .command(...queue.addCommand("c", { id: "enqueued" }))
-        .commit({ id: "c" });
-    await queue.add("a", { id: "saved" });
-    const directory = await save();
-    await queue.add("b", { id: "later" });
-    await enqueue();
-    const counted = await restore(directory, { ...options, dryRun: true });
-    expect((await restore(directory, options)).keyspaces).toEqual(counted.keyspaces);
-    expect(await queue.add("a", { id: "saved" })).toMatchObject({ added: false });
-    expect(await queue.add("b", { id: "later" })).toMatchObject({ added: true });
-    await enqueue();
-    await expect.poll(() => queue.counts()).toMatchObject({ waiting: 3 });
-  },
-);
+it("frees the IDs of the jobs that an exact restore drops", async () => {
+  const options = { exact: true };
+  const { node, save, restore } = await openLedger("atomic");
+  const { kv } = node;
+  const queue = await openQueue<string>("mails", { kv });
+  const enqueue = () =>
+    kv
+      .atomic()
+      .command(...queue.addCommand("c", { id: "enqueued" }))
+      .commit({ id: "c" });
+  await queue.add("a", { id: "saved" });
+  const directory = await save();
+  await queue.add("b", { id: "later" });
+  await enqueue();
+  const counted = await restore(directory, { ...options, dryRun: true });
+  expect((await restore(directory, options)).keyspaces).toEqual(counted.keyspaces);
+  expect(await queue.add("a", { id: "saved" })).toMatchObject({ added: false });
+  expect(await queue.add("b", { id: "later" })).toMatchObject({ added: true });
+  await enqueue();
+  await expect.poll(() => queue.counts()).toMatchObject({ waiting: 3 });
+});
 
 it("runs a transaction again that wrote nothing because of the mistake", async () => {
   const { node, usage, save, restore } = await openLedger("transaction");
@@ -332,19 +330,6 @@ it("takes neither a check nor a read outside the prefix for a write", async () =
   expect(await store.get("acme")).toBe(15);
 });
 
-it("does not bring back a dropped unique index over newer keys", async () => {
-  const { node, save, restore } = await openLedger("command");
-  const indexes = { email: { fields: ["email"], unique: true } } as const;
-  await (await openStore({ kv: node.kv, indexes })).set("ann", { email: "a" });
-  const directory = await save();
-  await node.kv.dropIndex("store", "email");
-  const store = await openStore({ kv: node.kv });
-  await store.set("bob", { email: "a" });
-  await restore(directory, { overwrite: true });
-  await store.set("eve", { email: "a" });
-  expect(await store.get("eve")).toEqual({ email: "a" });
-});
-
 it.each([
   ["is named in an exact restore", { keyspaces: ["usage", "mails"] }, 1],
   ["is left to reapply", { keyspaces: ["usage"], prefix: "a", reapply: true }, 2],
@@ -361,7 +346,7 @@ it.each([
       .command(...queue.addCommand(null))
       .commit({ id: "e" });
   await event();
-  expect((await restore(whole, { exact: true })).ids?.examples).toEqual([
+  expect((await restore(whole, { exact: true, keyspaces: ["usage"] })).ids?.examples).toEqual([
     { id: "e", keyspaces: ["mails"] },
   ]);
   for (const [directory, name] of [

@@ -59,7 +59,7 @@ it("restores into a new cluster whose workers are running", async () => {
   expect(await collect(node.kv.keys("jobs"))).toEqual(["queue"]);
 });
 
-it("overwrites a queue whose workers are running with exactly the saved jobs", async () => {
+it("replaces a queue whose workers are running with exactly the saved jobs", async () => {
   const { node, queue, directory, owed } = await backUpInUse();
   for (let from = 0; from < 200; from += 100) await queue.addMany(jobs(10_000 + from));
   await queue.addMany(jobs(20_000).map((job) => ({ ...job, delay: 3_600_000 })));
@@ -70,7 +70,7 @@ it("overwrites a queue whose workers are running with exactly the saved jobs", a
     done.push(at);
     return isRestored || sleep(2);
   });
-  await node.fleet.admin.restore(directory, { overwrite: true });
+  await node.fleet.admin.restore(directory, { exact: true });
   isRestored = true;
   const before = done.length;
   await queue.resume();
@@ -88,7 +88,7 @@ it("keeps the archive closed during a stalled restore, until it is rerun or skip
     if (step === "finish") throw new Error("the restore died");
     await mark.call(this, keyspace, step);
   });
-  await expect(node.fleet.admin.restore(directory, { overwrite: true })).rejects.toThrow();
+  await expect(node.fleet.admin.restore(directory, { exact: true })).rejects.toThrow();
   stalled.mockRestore();
   // Lets writes through, as a restore into an empty queue does.
   const options = { hold: { by: "restore", since: 1 } } as const;
@@ -116,8 +116,8 @@ it("replaces the jobs and ids of another history", async () => {
   await node.fleet.admin.backup(monday);
   for (let at = 0; at < 200; at += 2) await queue.remove(`job ${at}`);
   await node.fleet.admin.backup(tuesday);
-  await node.fleet.admin.restore(monday, { overwrite: true });
-  await node.fleet.admin.restore(tuesday, { overwrite: true });
+  await node.fleet.admin.restore(monday, { exact: true });
+  await node.fleet.admin.restore(tuesday, { exact: true });
   const again = await queue.addMany(named(100));
   expect(again.map(({ added }) => added)).toEqual(again.map((_, at) => at % 2 === 0));
   const done: number[] = [];

@@ -61,7 +61,7 @@ test("tokens of schedules and jobs keep rising when a restore rewinds their stat
     await schedules.run("often", { every: 100 }, ({ token }) => void tokens.push(token));
     await eventually("a run and the job", () => tokens.length > runs && jobTokens.length >= round);
     await schedules.close();
-    await node.fleet.admin.restore(directory, { overwrite: true });
+    await node.fleet.admin.restore(directory, { exact: true });
   }
   for (const all of [tokens, jobTokens])
     expect(all).toEqual([...new Set(all)].sort((a, b) => a - b));

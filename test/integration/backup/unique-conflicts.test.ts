@@ -126,6 +126,7 @@ it("refuses a cycle that no transaction can hold, and names the remedy", async (
   await node.kv.dropIndex("accounts", "email");
   await restore({ exact: true });
   expect(await content()).toEqual(saved);
+  await node.kv.createIndex("accounts", "email", INDEXES.email);
   const indexes = await node.kv.listIndexes("accounts");
   expect(indexes).toMatchObject([{ name: "email", isReady: true }]);
 });

@@ -69,7 +69,9 @@ test("a backup is written, checked, and restored elsewhere", async () => {
   const refused = await to.run("restore", directory);
   expect([refused.code, refused.errors]).toEqual([1, expect.stringContaining("--yes")]);
   expect(await json(to.run("restore", directory, "--yes", "--json"))).toEqual({
-    ...{ directory, time: view.startedAt, keys: 501 },
+    ...{ directory, time: view.startedAt, keys: 501, leftAlone: [], omitted: [] },
+    from: { name: view.clusterName, id: view.clusterId },
+    into: { name: view.clusterName, id: expect.any(String) },
     keyspaces: [{ name: "kv", keys: 501, placed: 501, equal: 0, overwritten: 0, deleted: 0 }],
   });
   expect(await to.node.kv.query("kv", "large", "get")).toEqual(LARGE);
@@ -109,6 +111,7 @@ test("a mistake is counted, confirmed and undone within a prefix", async () => {
 
   const dry = await exact("--prefix", '["acme"]', "--dry-run", "--time", "now");
   expect(dry.output).toMatch(/^kv +1 +1 +1 +0 +2$/m);
+  expect(dry.output).toMatch(/^from {2}cluster \S+ \(\w+\) at 2\S+Z\ninto {2}the same cluster$/m);
   expect(dry.output).toContain("would write 1 key and delete 2 keys. Nothing was changed");
   expect((await exact("--prefix", "acme", "--dry-run")).output).toContain("For array keys");
   for (const [option, word, problem] of [
@@ -151,7 +154,7 @@ test("all output about a backup mentions its lost shard", async () => {
     said,
   );
   expect((await run("backup", "--status", rest)).output).toContain(said);
-  expect((await run("restore", rest, "--yes")).output).toContain(said);
+  expect((await run("restore", rest, "--yes")).output).toContain("lacks kv_0: the shard was lost");
   expect((await run("backup", scratchDirectory(), "--lost", "kv_0")).output).toContain(
     "none of its keys",
   );

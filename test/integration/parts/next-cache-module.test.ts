@@ -71,12 +71,13 @@ it("expires revalidated entries immediately or after a stale period", () => {
   // This does not postpone the expiry of entries that are already stale.
   marks.mark(["c"], 100);
   marks.now += 40;
+  // Versions follow the clock, so that a restore of an older counter does not repeat them.
   expect([marks.of("b"), marks.of("c")]).toEqual([
     [2, 2],
-    [3, 3],
+    [60, 60],
   ]);
   marks.mark(["b"], 100);
-  expect(marks.of("b")).toEqual([2, 4]);
+  expect(marks.of("b")).toEqual([2, 100]);
 });
 
 it("evicts old marks and expires the entries they may cover", () => {

@@ -3,9 +3,11 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { groupOf, isSavedGroup } from "./group-names.ts";
 import type { SavedHolder } from "./holder-order.ts";
-import type { KeyspaceSides, OnRead, SelectedChunk } from "./keyspace-sides.ts";
+import { KeyspaceSides, type OnRead, type SelectedChunk } from "./keyspace-sides.ts";
+import type { OpenedBackup } from "./open.ts";
 import type { EntryChunk, PlacedEntries, RestoreTarget, TargetKeyspace } from "./ports.ts";
 import { surplusKeys } from "./prune.ts";
+import type { PlannedKeyspace } from "./restore-plan.ts";
 import { sendChunks } from "./send-chunks.ts";
 import type { RestoredKeyspace } from "./types.ts";
 import { planHolders } from "./unique-conflicts.ts";
@@ -15,17 +17,25 @@ type Counts = { -readonly [Field in keyof RestoredKeyspace]: RestoredKeyspace[Fi
 /** In a dry run, `check` and `delete` count what the restore would do, and `place` is not called. */
 export class KeyspaceRestore {
   readonly counts: Counts;
-  private readonly sides: KeyspaceSides;
+  readonly sides: KeyspaceSides;
+  /** Undefined if the cluster lacks the keyspace, in which case nothing can be written. */
+  readonly into: TargetKeyspace | undefined;
   private readonly target: RestoreTarget;
-  /** Only a dry run can lack it. */
-  private readonly into: TargetKeyspace | undefined;
+  /** The entries that go first, because their keys hold unique terms that others get back. */
   private holderSteps: readonly SavedHolder[][] = [];
 
-  constructor(sides: KeyspaceSides, target: RestoreTarget, into: TargetKeyspace | undefined) {
-    this.sides = sides;
+  constructor(
+    backup: OpenedBackup,
+    { saved, options, shown }: PlannedKeyspace,
+    target: RestoreTarget,
+    into: TargetKeyspace | undefined,
+  ) {
+    this.sides = new KeyspaceSides(backup, saved, target.source, options, into?.now);
     this.target = target;
     this.into = into;
-    this.counts = { name: sides.name, keys: 0, placed: 0, equal: 0, overwritten: 0, deleted: 0 };
+    const counts = { keys: 0, placed: 0, equal: 0, overwritten: 0, deleted: 0 };
+    const jobs = options.exact && into?.jobs && { replacedJobs: into.jobs.total };
+    this.counts = { name: this.sides.name, ...counts, ...jobs, ...shown };
   }
 
   /** The keys that a pass over the backup reads, also outside the prefix. */
@@ -49,7 +59,7 @@ export class KeyspaceRestore {
     }
     await this.send(sides.chunks(), onRead, async ({ count, entries }) => {
       const reply = await target.check(into, entries, { overwrite, exact });
-      if (reply.differing > 0 && !overwrite) throw conflict(into.name, reply.example, false);
+      if (reply.differing > 0 && !overwrite) throw conflict(into, reply.example, false);
       // The step `delete` counts the keys whose saved entries have expired.
       if (dryRun) this.add(count, { ...reply, deleted: 0 });
     });
@@ -63,16 +73,14 @@ export class KeyspaceRestore {
 
   /** Tells a part such as a queue that its keys are being written, or have been. */
   async mark(step: "start" | "finish"): Promise<void> {
-    const { overwrite, exact } = this.sides.options;
-    const discards = step === "start" && overwrite && !exact;
-    if (this.into?.needsMarks) await this.target.mark(this.into, discards ? "replace" : step);
+    if (this.into?.needsMarks) await this.target.mark(this.into, step);
   }
 
   /** Deletes the keys that the backup lacks. That also frees their unique terms. */
   async delete(onRead: OnRead): Promise<void> {
     const { sides, target, into, counts } = this;
     const { dryRun, exact, signal } = sides.options;
-    if (!exact || !into?.needsCheck) return;
+    if (!exact || into === undefined) return;
     const send = async ({ entries }: EntryChunk) => {
       const rule = { overwrite: true, exact };
       const { deleted = 0 } = await target[dryRun ? "check" : "place"](into, entries, rule);
@@ -98,7 +106,7 @@ export class KeyspaceRestore {
     const written = new Set(holderSteps.flat().map(({ identity }) => identity));
     await this.send(sides.chunks(written), onRead, async ({ count, entries }) => {
       const reply = await target.place(into, entries, { overwrite, exact });
-      if (reply.differing > 0 && !overwrite) throw conflict(into.name, reply.example, true);
+      if (reply.differing > 0 && !overwrite) throw conflict(into, reply.example, true);
       this.add(count, reply);
     });
   }
@@ -127,7 +135,8 @@ export class KeyspaceRestore {
   }
 }
 
-function conflict(keyspace: string, example: string, hasWritten: boolean): RaftKVError {
+function conflict(into: TargetKeyspace, example: string, hasWritten: boolean): RaftKVError {
+  const keyspace = into.name;
   const state = hasWritten ? "Keys that were already restored stay" : "Nothing was restored";
   const outcome = hasWritten ? "unknown" : "not applied";
   if (isSavedGroup(keyspace)) {
@@ -135,11 +144,8 @@ function conflict(keyspace: string, example: string, hasWritten: boolean): RaftK
     const message = `the consensus group ${group} has a different state than in the backup. ${state}; leave the group out, or overwrite it`;
     return new RaftKVError("RESTORE_CONFLICT", message, { group, outcome });
   }
-  const message =
-    `the key ${example} of keyspace ${keyspace} has a different value than in the backup. ` +
-    `${state}; restore into an empty keyspace, or overwrite such keys`;
-  return new RaftKVError("RESTORE_CONFLICT", message, {
-    keyspace,
-    outcome,
-  });
+  const message = into.needsMarks
+    ? `the queue ${keyspace} has changed since the backup, and can only be replaced as a whole. ${state}; select only the other keyspaces to keep its jobs, or use exact, which deletes those added since`
+    : `the key ${example} of keyspace ${keyspace} has a different value than in the backup. ${state}; restore into an empty keyspace, or overwrite such keys`;
+  return new RaftKVError("RESTORE_CONFLICT", message, { keyspace, outcome });
 }

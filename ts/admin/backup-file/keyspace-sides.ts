@@ -61,12 +61,6 @@ export class KeyspaceSides {
     return this.options.as ?? this.saved.name;
   }
 
-  /** The same sides as an exact restore sees them. */
-  asExact(): KeyspaceSides {
-    const { backup, saved, source, options, now } = this;
-    return new KeyspaceSides(backup, saved, source, { ...options, exact: true }, now);
-  }
-
   /** The entries to send, except those of the `skipped` keys. */
   async *chunks(skipped?: ReadonlySet<KeyIdentity>): AsyncGenerator<SelectedChunk, void> {
     const { prefix, as } = this.options;

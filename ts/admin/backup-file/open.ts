@@ -31,6 +31,8 @@ export interface SavedChunk extends EntryChunk {
 export interface OpenedBackup {
   /** Its directory or URL. */
   readonly location: string;
+  /** Set if it is a restore point in a folder of `location`, which clusters may share: that folder. */
+  readonly series?: string | undefined;
   readonly view: BackupView;
   /** Reads every byte. @throws `BACKUP_DAMAGED`, `BACKUP_FAILED`, `ABORTED` */
   verify(options?: CheckOptions): Promise<void>;
@@ -57,9 +59,9 @@ export async function openBackup(
     const point = await laterPoint(storage, view, options);
     if (point !== undefined) {
       checkNotFuture(time, point.view);
-      return opened(storage, point.view, (keyspace, ending) =>
-        point.chunks(keyspace, ending ?? signal),
-      );
+      const series = point.location === storage.location ? undefined : point.location;
+      const read: ReadKeyspace = (keyspace, ending) => point.chunks(keyspace, ending ?? signal);
+      return { ...opened(storage, point.view, read), series };
     }
     if (view === undefined) throw noBackup(storage);
     checkNotFuture(time, view);

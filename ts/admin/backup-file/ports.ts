@@ -187,7 +187,9 @@ export interface TargetKeyspace extends Registration {
   readonly needsMarks?: boolean;
   /** The CLI of 0.5.0 refuses a node that does not set this. */
   readonly canHold: true;
-  /** The built-in part that it belongs to. */
+  /** A queue's jobs, and those of them that workers hold. */
+  readonly jobs?: { readonly total: number; readonly leased: number } | undefined;
+  /** The built-in part that it belongs to, for the CLI of 0.5.0. */
   readonly kind?: string | undefined;
   /** The cluster's time, by which entries expire. */
   readonly now?: number;
@@ -201,8 +203,8 @@ export interface WantedKeyspace extends KeyspaceDescription {
   readonly isCopy?: true;
 }
 
-/** `"replace"` is `"start"` that also deletes the keys which the restored ones would contradict. */
-export type RestoreStep = "start" | "replace" | "finish";
+/** What a keyspace that `needsMarks` is told. */
+export type RestoreStep = "start" | "finish";
 
 /** A keyspace that a restore or an import writes. */
 export interface HeldKeyspace extends Registration {

@@ -20,9 +20,11 @@ export async function* surplusKeys(
     const report = (half: number): OnRead => {
       return (keys, done) => onRead(keys, (at + (half + done) / 2) / parts.length);
     };
-    const saved = await savedKeys(sides, isInPart, report(0));
-    const isSurplus = (digest: Digest) => isInPart(digest) && !saved.has(digest);
+    let saved: DigestSet | undefined;
+    const isSurplus = (digest: Digest) => isInPart(digest) && !saved?.has(digest);
     for await (const entries of sides.currentEntries(into, report(1))) {
+      // An empty keyspace needs no pass over the backup.
+      saved ??= await savedKeys(sides, isInPart, report(0));
       const surplus = entries.filter((it) => sides.isDeletable(it) && isSurplus(digestOfKey(it)));
       if (surplus.length > 0) yield tombstones(surplus);
     }

@@ -3,11 +3,11 @@
  * in place. Where that cannot be told it stays known, since applying a write twice is the worse error.
  */
 
-import { keyIdentity, Reader, readKey } from "../../base/codec/index.ts";
+import { keyIdentity, Reader, readKey, Writer } from "../../base/codec/index.ts";
 import type { Key } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
-import { type EntryImage, readEntry } from "../../shard/protocol/entry-codec.ts";
+import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import {
   type RecordedKey,
   TRANSACTION_IDS_KEYSPACE,
@@ -77,8 +77,8 @@ const IS_RESTORED: IsUndone = (keys, key) => keys.isRestored(key);
 export class IdRestore {
   private readonly counts = { saved: 0, forgotten: 0, partlyUndone: 0 };
   private readonly examples: NonNullable<RestoredIds["examples"]>[number][] = [];
-  /** The keyspaces that the cluster has. Writes to any other are gone with it. */
-  private existing: ReadonlySet<string> = new Set();
+  /** The numbers of the cluster's keyspaces. */
+  private numbers: ReadonlyMap<string, number | undefined> = new Map();
   private readonly backup: OpenedBackup;
   private readonly target: RestoreTarget;
   private readonly options: RestoreOptions;
@@ -116,7 +116,7 @@ export class IdRestore {
         commands: await this.laterCommands(sides.saved, into, keys),
       });
     }
-    this.existing = new Set(keyspaces.map(({ name }) => name));
+    this.numbers = new Map(keyspaces.map(({ name, number }) => [name, number]));
     this.transactionIds = keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
     await this.collectTransactions();
     for (const { sides } of pairs) {
@@ -127,7 +127,7 @@ export class IdRestore {
 
   /** Runs right before the first write. Like `finish`, it only counts in a dry run. */
   async begin(): Promise<void> {
-    if (!this.options.overwrite) await this.forget(IS_MISSING);
+    await this.forget(IS_MISSING);
   }
 
   /** Runs after the last write: forgets the IDs of the other undone writes, then adds the saved ones. */
@@ -181,11 +181,31 @@ export class IdRestore {
     return this.backup.view.keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
   }
 
-  private hasSavedState([keyspace, key]: RecordedKey): boolean {
-    const isSelected = this.pairs.some(
-      ({ sides }) => sides.name === keyspace && sides.isSelected(key),
-    );
-    return isSelected && this.affected.get(keyspace)?.keys.isKept(key) !== true;
+  private isSelected([keyspace, key]: RecordedKey): boolean {
+    return this.pairs.some(({ sides }) => sides.name === keyspace && sides.isSelected(key));
+  }
+
+  private hasSavedState(it: RecordedKey): boolean {
+    return this.isSelected(it) && this.affected.get(it[0])?.keys.isKept(it[1]) !== true;
+  }
+
+  /** Whether a write has gone with its keyspace, even if another one has taken the name. */
+  private isRemoved([keyspace, , number]: RecordedKey): boolean {
+    const current = this.numbers.get(keyspace);
+    return current === undefined || current !== (number ?? current);
+  }
+
+  /** A saved record whose restored writes are now in this cluster's keyspaces. */
+  private renumbered(entry: EntryImage): Uint8Array {
+    const renumber = (it: RecordedKey): RecordedKey =>
+      this.hasSavedState(it) ? [it[0], it[1], this.numbers.get(it[0])] : [it[0], it[1]];
+    const { written, read, ...rest } = entry.value as TransactionRecord;
+    const used = written
+      ? { written: written.map(renumber) }
+      : read && { read: read.map(renumber) };
+    const writer = new Writer();
+    writeBackupEntry(writer, { ...entry, value: { ...rest, ...used } });
+    return writer.copy();
   }
 
   private async write(into: Registration | undefined, ids: readonly CommandId[]): Promise<void> {
@@ -205,16 +225,17 @@ export class IdRestore {
         counts.forgotten += ids.length;
         await this.write(into, ids);
       }
-    const on =
-      (test: IsUndone) =>
-      ([keyspace, key]: RecordedKey) => {
-        const keys = affected.get(keyspace)?.keys;
-        return keys !== undefined && test(keys, key);
-      };
+    const on = (test: IsUndone) => (it: RecordedKey) => {
+      const keys = affected.get(it[0])?.keys;
+      if (keys === undefined) return false;
+      return (
+        test(keys, it[1]) || (test === IS_RESTORED && this.isRemoved(it) && this.isSelected(it))
+      );
+    };
     const isAffected = ([, written, read]: LaterTransaction, test: IsUndone) =>
       [...written, ...read].some(on(test));
     const leftOf = ([, written]: LaterTransaction, test: IsUndone) =>
-      written.filter((it) => this.existing.has(it[0]) && !on(test)(it));
+      written.filter((it) => !this.isRemoved(it) && !on(test)(it));
     const isFreed = (it: LaterTransaction, test: IsUndone) =>
       isAffected(it, test) && (this.options.reapply === true || leftOf(it, test).length === 0);
     for (const page of this.transactions) {
@@ -264,7 +285,7 @@ export class IdRestore {
     for (const isInPart of partsFor(savedTransactions?.keys ?? 0)) {
       const saved = new DigestSet();
       for await (const chunk of savedTransactions ? this.backup.chunks(savedTransactions) : [])
-        for (const digest of entriesOf(chunk).map(([it]) => digestOfKey(it)))
+        for (const digest of entriesOf(chunk).map(digestOfKey))
           if (isInPart(digest)) saved.add(digest);
       for await (const page of scanEntries(
         this.target.source,
@@ -293,12 +314,13 @@ export class IdRestore {
     let into: Registration | undefined;
     for await (const chunk of this.backup.chunks(savedTransactions)) {
       signal?.throwIfAborted();
-      const records = entriesOf(chunk).flatMap(([{ key, value }, bytes]): SavedRecord[] => {
-        const { written = [], read = [] } = value as TransactionRecord;
+      const records = entriesOf(chunk).flatMap((entry): SavedRecord[] => {
+        const { written = [], read = [] } = entry.value as TransactionRecord;
         const used = [...written, ...read];
-        if (takesAll || used.length === 0) return [{ id: key as Key, bytes, left: [] }];
-        if (!used.some((it) => this.hasSavedState(it))) return [];
-        return [{ id: key as Key, bytes, left: written.filter((it) => !this.hasSavedState(it)) }];
+        const isWhole = takesAll || used.length === 0;
+        if (!isWhole && !used.some((it) => this.hasSavedState(it))) return [];
+        const left = isWhole ? [] : written.filter((it) => !this.hasSavedState(it));
+        return [{ id: entry.key as Key, bytes: this.renumbered(entry), left }];
       });
       // If the cluster knows such a transaction, it has its other writes too.
       const halves = new Set(
@@ -310,7 +332,7 @@ export class IdRestore {
       if (dryRun || selected.length === 0) continue;
       into ??= (await target.begin([describeKeyspace(savedTransactions)]))[0] as Registration;
       const entries = Buffer.concat(selected.map(({ bytes }) => bytes));
-      await target.place(into, entries, { overwrite: false, keepExisting: true });
+      await target.place(into, entries, { overwrite: true });
     }
   }
 }
@@ -319,11 +341,9 @@ function keyOf([key]: CommandId): Key {
   return readKey(new Reader(key));
 }
 
-function entriesOf({ entries }: EntryChunk): [EntryImage, Uint8Array][] {
-  const found: [EntryImage, Uint8Array][] = [];
-  for (const reader = new Reader(entries); reader.at < entries.length;) {
-    const from = reader.at;
-    found.push([readEntry(reader), entries.subarray(from, reader.at)]);
-  }
+function entriesOf({ entries }: EntryChunk): EntryImage[] {
+  const found: EntryImage[] = [];
+  for (const reader = new Reader(entries); reader.at < entries.length;)
+    found.push(readEntry(reader));
   return found;
 }

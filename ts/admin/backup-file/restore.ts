@@ -1,172 +1,197 @@
-/** Restores a backup. */
+/** Carries out the plan of a restore. */
 
 import { RaftKVError } from "../../base/errors.ts";
-import { checkIndexes } from "../../base/indexes/definition.ts";
+import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { scopeOf } from "../../shard/protocol/restore-scope.ts";
 import { ABANDON_ADVICE, toBackupError } from "./common.ts";
 import { KeyspaceRestore } from "./keyspace-restore.ts";
-import { KeyspaceSides } from "./keyspace-sides.ts";
-import { withNewerKeyspaces } from "./newer-keyspaces.ts";
-import { type OpenedBackup, withBackup } from "./open.ts";
-import type { RestoreTarget, TargetKeyspace, WantedKeyspace } from "./ports.ts";
-import { surplusKeys } from "./prune.ts";
-import { IdRestore, type RestoredPair } from "./restore-ids.ts";
-import { checkPart, selectSaved, wantedFor } from "./restore-scope.ts";
+import { withBackup } from "./open.ts";
+import type { HeldKeyspace, RestoreTarget, TargetKeyspace } from "./ports.ts";
+import { IdRestore } from "./restore-ids.ts";
+import { type PlannedKeyspace, planRestore, type RestorePlan } from "./restore-plan.ts";
 import type { BackupProgress, RestoreOptions, RestoreView } from "./types.ts";
 
 const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks, and writes to overwritten keys, wait until you run the restore again, or ${ABANDON_ADVICE}`;
+
+/** How long an exact restore waits for running jobs, and how often it asks. */
+const RUNNING_JOBS_WAIT_MS = 10_000;
+const RUNNING_JOBS_POLL_MS = 100;
 
 /** Validated options. `time` is in Unix milliseconds. */
 export interface RestoreSettings extends RestoreOptions {
   readonly time?: number | undefined;
 }
 
-/** Opens a backup, and restores it. */
+/** Sees the plan before anything is written, and throws to cancel. `count` is its dry run. */
+export type ReviewPlan = (
+  plan: RestorePlan["shown"],
+  count: () => Promise<RestoreView>,
+) => Promise<void>;
+
+/** Opens a backup, plans its restore and verifies its files. Only then does it write. */
 export function restoreBackup(
   location: string,
   target: RestoreTarget,
-  options: RestoreSettings = {},
-): Promise<RestoreView> {
-  const { time, signal } = options;
-  const ownCluster = async () => (await target.source.describe()).clusterId;
-  return withBackup(location, { time, ownCluster, signal }, (backup) =>
-    restoreOpened(backup, location, target, options),
-  );
-}
-
-/**
- * Verifies the files, looks for conflicts in all keyspaces, and only then writes. Equal values count
- * as restored, so an interrupted restore can be repeated. The keyspaces are held from the first
- * write to the last. A failure leaves them held, because their data is incomplete.
- */
-export async function restoreOpened(
-  opened: OpenedBackup,
-  directory: string,
-  target: RestoreTarget,
-  given: RestoreOptions,
+  given: RestoreSettings = {},
+  review?: ReviewPlan,
 ): Promise<RestoreView> {
   const options = { ...given, overwrite: given.exact === true || given.overwrite === true };
-  const { dryRun = false, onProgress, signal } = options;
-  let isBegun = false;
-  try {
-    const backup = await withNewerKeyspaces(opened, target.source, options);
-    const saved = selectSaved(backup.view, options);
+  const { time, dryRun, onProgress, signal } = options;
+  const ownCluster = async () => (await target.source.describe()).clusterId;
+  const fail = (error: unknown) => Promise.reject(toBackupError(signal, error));
+  return withBackup(location, { time, ownCluster, signal }, async (backup) => {
+    const plan = await planRestore(backup, target, options).catch(fail);
     await backup.verify({ onProgress, signal });
-    const { wanted, registered } = await prepare(
-      target,
-      saved.map((it) => wantedFor(it, options)),
-      options,
-    );
-    const cluster = await target.source.describe();
-    const pairs = saved.map((keyspace) => {
-      const into = registered.find(({ name }) => name === (options.as ?? keyspace.name));
-      // A queue's newer keys would contradict the saved ones.
-      const isWhole = options.overwrite && into?.needsMarks;
-      const own = isWhole ? { ...options, exact: true } : options;
-      const sides = new KeyspaceSides(backup, keyspace, target.source, own, into?.now);
-      return { sides, into };
-    });
-    const restores = pairs.map(({ sides, into }) => new KeyspaceRestore(sides, target, into));
-    const ids = new IdRestore(backup, target, pairs, options);
-    const run = (step: Step, list: readonly KeyspaceRestore[]) => runStep(step, list, options);
-    await run(
-      "check",
-      restores.filter(({ needsCheck }) => needsCheck),
-    );
-    await run("unique", restores);
-    signal?.throwIfAborted();
-    if (dryRun) {
-      await ids.plan(cluster);
-      await run("delete", restores);
-      await ids.begin();
-      await ids.finish();
-    } else {
-      const indexed = await Promise.all(
-        wanted.map((it, at) => withSafeIndexes(it, pairs[at] as RestoredPair)),
-      );
-      // Only now, so that a restore that conflicts adds no index to an existing keyspace.
-      if (indexed.some(({ indexes }) => indexes !== undefined)) await target.begin(indexed);
-      const blocks = options.overwrite ? scopeOf(options.prefix) : undefined;
-      const held = registered.map(({ name, number }) => ({ name, number, blocks }));
-      await target.hold(held, "restore");
-      isBegun = true;
-      await ids.plan(cluster);
-      for (const restore of restores) await restore.mark("start");
-      await ids.begin();
-      await run("delete", restores);
-      await run("place", restores);
-      await ids.finish();
-      for (const restore of restores) await restore.mark("finish");
-      await target.release(held, "restore");
-    }
-    const keyspaces = restores.map(({ counts }) => counts);
-    const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
-    const { report } = ids;
-    return {
-      directory,
-      time: backup.view.startedAt,
-      keys,
-      keyspaces,
-      ...(report && { ids: report }),
+    const run = async (dryRun: boolean) => {
+      const restore = new Restore(plan, target, { ...options, dryRun });
+      return { directory: location, ...(await restore.run().catch(fail)) };
     };
-  } catch (thrown) {
-    const error = toBackupError(signal, thrown);
-    throw isBegun ? stillHeld(error) : error;
-  }
-}
-
-/** Registers the missing keyspaces, unless it is a dry run. No index is added yet. */
-async function prepare(
-  target: RestoreTarget,
-  all: readonly WantedKeyspace[],
-  options: RestoreOptions,
-): Promise<{ wanted: readonly WantedKeyspace[]; registered: readonly TargetKeyspace[] }> {
-  const { exact, prefix, as, dryRun } = options;
-  const withoutIndexes = (it: WantedKeyspace) => ({ ...it, indexes: undefined });
-  const isPlain = !exact && !dryRun && prefix === undefined && as === undefined;
-  const existing = isPlain ? [] : await target.inspect(all);
-  // Backups from before 0.3.0 do not name their parts.
-  for (const { name, kind } of existing) checkPart(name, kind, options);
-  // An index would also bind the keys outside the prefix.
-  const isShared = ({ name }: WantedKeyspace) =>
-    prefix !== undefined && existing.some((it) => it.name === name && it.needsCheck);
-  const wanted = all.map((it) => (isShared(it) ? withoutIndexes(it) : it));
-  return { wanted, registered: dryRun ? existing : await target.begin(all.map(withoutIndexes)) };
-}
-
-/** Leaves out a dropped unique index if keys stay that the backup lacks, since they may violate it. */
-async function withSafeIndexes(
-  wanted: WantedKeyspace,
-  { sides, into }: RestoredPair,
-): Promise<WantedKeyspace> {
-  const all = Object.entries(wanted.indexes ?? {});
-  const safe = all.filter(([name, index]) => {
-    const isUnique = checkIndexes({ [name]: index }).some(({ unique }) => unique);
-    return !isUnique || into?.uniqueIndexes?.some((it) => it.name === name);
+    if (!dryRun) await review?.(plan.shown, () => run(true));
+    return run(dryRun === true);
   });
-  if (safe.length === all.length || sides.options.exact || !into?.needsCheck) return wanted;
-  for await (const _ of surplusKeys(sides.asExact(), into, () => undefined))
-    return { ...wanted, indexes: safe.length > 0 ? Object.fromEntries(safe) : undefined };
-  return wanted;
 }
 
 type Step = Exclude<BackupProgress["step"], "save">;
 
-/** Runs a step on each keyspace, and reports the progress across all of them. */
-async function runStep(
-  step: Step,
-  restores: readonly KeyspaceRestore[],
-  { onProgress }: RestoreOptions,
-): Promise<void> {
-  const total = restores.reduce((sum, { savedKeys }) => sum + savedKeys, 0);
-  let before = 0;
-  for (const restore of restores) {
-    const { savedKeys, counts } = restore;
-    await restore[step]((keys, part) => {
-      const done = total === 0 ? part : (before + part * savedKeys) / total;
-      onProgress?.({ step, keyspace: counts.name, keys: before + keys, done });
-    });
-    before += savedKeys;
+/**
+ * One run of a plan. It looks for conflicts in all keyspaces before it writes to any. Equal values
+ * count as restored, so an interrupted restore can be repeated. The keyspaces are held from the first
+ * write to the last. A failure leaves them held, because their data is incomplete.
+ */
+class Restore {
+  private readonly plan: RestorePlan;
+  private readonly target: RestoreTarget;
+  private readonly options: RestoreOptions;
+  private restores: readonly KeyspaceRestore[] = [];
+
+  constructor(plan: RestorePlan, target: RestoreTarget, options: RestoreOptions) {
+    this.plan = plan;
+    this.target = target;
+    this.options = options;
+  }
+
+  async run(): Promise<Omit<RestoreView, "directory">> {
+    const { plan, target, options } = this;
+    const existing = await target.inspect(plan.keyspaces.map(({ wanted }) => wanted));
+    this.restores = plan.keyspaces.map((it) => this.restoreOf(it, existing));
+    await this.check(this.restores);
+    const ids = await (options.dryRun ? this.count() : this.write());
+    const keyspaces = this.restores.map(({ counts }) => counts);
+    const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
+    return { ...plan.shown, keys, keyspaces, ...(ids.report && { ids: ids.report }) };
+  }
+
+  private restoreOf(planned: PlannedKeyspace, found: readonly TargetKeyspace[]): KeyspaceRestore {
+    const into = found.find(({ name }) => name === planned.wanted.name);
+    const options = { ...planned.options, dryRun: this.options.dryRun };
+    return new KeyspaceRestore(this.plan.backup, { ...planned, options }, this.target, into);
+  }
+
+  private async check(restores: readonly KeyspaceRestore[]): Promise<void> {
+    const compared = restores.filter(({ needsCheck }) => needsCheck);
+    await this.step("check", compared);
+    await this.step("unique", restores);
+    this.options.signal?.throwIfAborted();
+  }
+
+  private async count(): Promise<IdRestore> {
+    const ids = await this.planIds();
+    await this.step("delete");
+    await ids.begin();
+    await ids.finish();
+    return ids;
+  }
+
+  private async write(): Promise<IdRestore> {
+    const { target, options } = this;
+    const queues = this.restores.flatMap(({ into, sides }) =>
+      into?.needsMarks && sides.options.exact ? into : [],
+    );
+    let held: HeldKeyspace[];
+    try {
+      await this.finishRunningJobs(queues);
+      await this.createMissing();
+      held = this.restores.map(({ into, sides: { name, options } }) => {
+        const blocks = options.overwrite ? scopeOf(options.prefix) : undefined;
+        return { name, number: into?.number, blocks };
+      });
+      await target.hold(held, "restore");
+    } catch (error) {
+      // The first error matters more, and `status` reports a hold that remains.
+      if (queues.length > 0) await target.release(queues, "import").catch(() => undefined);
+      throw error;
+    }
+    try {
+      const ids = await this.planIds();
+      for (const restore of this.restores) await restore.mark("start");
+      await ids.begin();
+      await this.step("delete");
+      await this.step("place");
+      await ids.finish();
+      for (const restore of this.restores) await restore.mark("finish");
+      await target.release(held, "restore");
+      return ids;
+    } catch (error) {
+      throw stillHeld(toBackupError(options.signal, error));
+    }
+  }
+
+  /**
+   * Replacing a queue would take the leases of its running jobs, which could then run twice at once.
+   * The hold of an import starts no more jobs, but lets these finish.
+   */
+  private async finishRunningJobs(queues: readonly TargetKeyspace[]): Promise<void> {
+    const { plan, target, options } = this;
+    if (queues.length === 0) return;
+    await target.hold(queues, "import");
+    const wanted = plan.keyspaces
+      .map(({ wanted }) => wanted)
+      .filter(({ name }) => queues.some((it) => it.name === name));
+    for (const deadline = new Deadline(RUNNING_JOBS_WAIT_MS); ;) {
+      const busy = (await target.inspect(wanted)).find(({ jobs }) => jobs?.leased);
+      if (busy === undefined) return;
+      if (deadline.isOver()) {
+        const message = `workers still hold ${busy.jobs?.leased} of the jobs in the queue ${busy.name}. Nothing was restored; pause the queue until they have finished or their leases have expired, or select only the other keyspaces`;
+        const details = { keyspace: busy.name, outcome: "not applied" } as const;
+        throw new RaftKVError("RESTORE_CONFLICT", message, details);
+      }
+      await pause(RUNNING_JOBS_POLL_MS);
+      options.signal?.throwIfAborted();
+    }
+  }
+
+  /** Adds keyspaces and indexes only now, so that a restore that conflicts leaves none behind. */
+  private async createMissing(): Promise<void> {
+    const { plan, target, restores } = this;
+    const missing = plan.keyspaces.filter((_, at) => restores[at]?.into === undefined);
+    const created = await target.begin(missing.map((it) => ({ ...it.wanted, indexes: undefined })));
+    this.restores = plan.keyspaces.map((it, at) =>
+      missing.includes(it) ? this.restoreOf(it, created) : (restores[at] as KeyspaceRestore),
+    );
+    // The application may have created one meanwhile, and its module may declare unique indexes.
+    await this.check(this.restores.filter((it) => !restores.includes(it)));
+    await target.begin(plan.keyspaces.flatMap(({ wanted }) => (wanted.indexes ? wanted : [])));
+  }
+
+  private async planIds(): Promise<IdRestore> {
+    const { plan, target, restores, options } = this;
+    const ids = new IdRestore(plan.backup, target, restores, options);
+    await ids.plan(await target.source.describe());
+    return ids;
+  }
+
+  /** Runs a step on each keyspace, and reports the progress across all of them. */
+  private async step(step: Step, restores = this.restores): Promise<void> {
+    const total = restores.reduce((sum, { savedKeys }) => sum + savedKeys, 0);
+    let before = 0;
+    for (const restore of restores) {
+      const { savedKeys, counts } = restore;
+      await restore[step]((keys, part) => {
+        const done = total === 0 ? part : (before + part * savedKeys) / total;
+        this.options.onProgress?.({ step, keyspace: counts.name, keys: before + keys, done });
+      });
+      before += savedKeys;
+    }
   }
 }
 

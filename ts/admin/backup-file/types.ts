@@ -17,7 +17,7 @@ export interface IdsFile extends Pick<BackupKeyspace, "file" | "bytes" | "sha256
   readonly count: number;
 }
 
-/** Data of the cluster that a backup could not include. */
+/** Data that a backup could not include, or that a restore leaves alone. */
 export interface Omission {
   /** The name that it would have among the backup's `keyspaces`. */
   readonly name: string;
@@ -153,15 +153,31 @@ export interface RestoredKeyspace {
   readonly overwritten: number;
   /** Keys that an exact restore deleted. */
   readonly deleted: number;
+  /** The jobs that a queue had before an exact restore replaced them with the saved ones. */
+  readonly replacedJobs?: number;
+  /** The saved indexes that the keyspace lacked, and gets. */
+  readonly addedIndexes?: readonly string[];
+  /** The saved indexes that it goes on lacking, such as those dropped since the backup. */
+  readonly skippedIndexes?: readonly string[];
+  /** What restoring means for its built-in part, where that may surprise. */
+  readonly note?: string;
 }
 
-/** The result of `admin.restore`. */
+/** The result of `admin.restore`: what it did, or with `dryRun` what it would do. */
 export interface RestoreView {
   readonly directory: string;
+  /** The cluster that was saved. */
+  readonly from: { readonly name: string; readonly id: string | null };
+  /** The cluster that is restored into. */
+  readonly into: { readonly name: string; readonly id: string | null };
   /** When the restored backup or point began, in ISO 8601. It has all earlier acknowledged writes. */
   readonly time: string;
   readonly keys: number;
   readonly keyspaces: readonly RestoredKeyspace[];
+  /** The keyspaces and groups that are not restored. Empty for a copy. */
+  readonly leftAlone: readonly Omission[];
+  /** The keyspaces, groups and lost shards that the backup lacks. */
+  readonly omitted: readonly Omission[];
   /** Absent if no idempotency key was concerned. */
   readonly ids?: RestoredIds;
 }
@@ -183,7 +199,7 @@ export interface BackupOptions {
 export interface RestoreOptions {
   /** Names of saved keyspaces, and `group:NAME` for consensus groups; all of them by default. */
   readonly keyspaces?: readonly string[] | undefined;
-  /** Overwrite existing keys whose value differs. Default false. */
+  /** Overwrite existing keys whose value differs. It deletes no key and no job. Default false. */
   readonly overwrite?: boolean | undefined;
   /** Return to exactly the saved state: overwrite keys, and delete those that the backup lacks. */
   readonly exact?: boolean | undefined;

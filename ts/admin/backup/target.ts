@@ -153,7 +153,10 @@ export class ClusterTarget implements RestoreTarget {
       ({ unique, stage }) => unique && stage !== "building",
     );
     const now = this.ports.schedules.now();
-    const module = { ...(needsMarks && { needsMarks }), kind: settings.builtIn?.kind };
+    // The leases in a partly restored queue may be saved ones, which nobody holds.
+    const hasJobs = needsMarks && needsCheck && settings.hold?.by !== "restore";
+    const jobs = hasJobs ? await this.ports.countJobs(name) : undefined;
+    const module = { ...(needsMarks && { needsMarks, jobs }), kind: settings.builtIn?.kind };
     return { name, number, needsCheck, canHold: true, ...module, uniqueIndexes, now };
   }
 
@@ -228,8 +231,8 @@ export class ClusterTarget implements RestoreTarget {
 
   async mark(keyspace: Registration, step: RestoreStep): Promise<void> {
     const { ports } = this;
-    if (!["start", "replace", "finish"].includes(step)) {
-      throw new RaftKVError("INVALID_ARGUMENT", 'the step must be "start", "replace" or "finish"');
+    if (!["start", "finish"].includes(step)) {
+      throw new RaftKVError("INVALID_ARGUMENT", 'the step must be "start" or "finish"');
     }
     const key = ports.restoreMarker(keyspace.name);
     if (key === undefined) return;
@@ -240,8 +243,6 @@ export class ClusterTarget implements RestoreTarget {
     const send = (group: number, bytes: Uint8Array) =>
       this.write(group, bytes, { overwrite: true });
     await this.route(keyspace, writer.copy(), true, send, true);
-    if (step !== "replace" || !ports.isBound(keyspace.name)) return;
-    await ports.commandOnAllKeys(keyspace.name, { type: "discard" });
   }
 
   /** Sends each entry to the shard that owns it, until all are covered by a reply. */

@@ -152,7 +152,8 @@ abstract class TransactionRun {
     const { idKey } = this;
     if (idKey === undefined) return { keys };
     const recordIds = () => {
-      const named = ({ keyspace, key }: PlannedKey) => [keyspace.name, key] as const;
+      const named = ({ keyspace, key }: PlannedKey) =>
+        [keyspace.name, key, keyspace.number] as const;
       const written = keys.filter(mayWrite).map(named);
       const used = written.length > 0 ? { written } : { read: keys.map(named) };
       const record: TransactionRecord = { checksum: this.checksum(), result: result(), ...used };

@@ -43,7 +43,6 @@ import type {
   ShardReply,
   ValueReply,
 } from "../../shard/protocol/requests.ts";
-import { EVERY_KEY } from "../../shard/protocol/requests.ts";
 import { addApplicationGroup } from "../consensus-groups/application-groups.ts";
 import type { Core } from "../core/core.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
@@ -291,11 +290,12 @@ export class NodeAdminPorts implements AdminPorts {
     return this.keyspaces.builtIns.find(builtIn) !== undefined;
   }
 
-  async commandOnAllKeys(keyspace: string, argument: unknown): Promise<void> {
-    await (await this.service()).commandOnKeyspace(keyspace, argument, {
-      ...EVERY_KEY,
-      call: SHARD_COMMAND_CALL,
-    });
+  async countJobs(keyspace: string) {
+    const counter = this.moduleOf(keyspace)?.jobCounter;
+    if (counter === undefined) return undefined;
+    // No worker can renew a lease in an unreadable head, and a restore must be able to replace it.
+    const head = await this.value(keyspace, counter.key).catch(() => undefined);
+    return head && counter.count(head.value, this.schedules.now());
   }
 
   spreadHolds(): Promise<number[]> {
@@ -303,12 +303,12 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   restoreMarker(keyspace: string): string | undefined {
-    if (isSavedGroup(keyspace)) return undefined;
+    return isSavedGroup(keyspace) ? undefined : this.moduleOf(keyspace)?.restoreMarker;
+  }
+
+  private moduleOf(keyspace: string) {
     const builtIn = this.directory().keyspaces.get(keyspace)?.settings.builtIn;
-    const module = builtIn
-      ? this.keyspaces.builtIns.find(builtIn)
-      : this.keyspaces.get(keyspace).module;
-    return module?.restoreMarker;
+    return builtIn ? this.keyspaces.builtIns.find(builtIn) : this.keyspaces.get(keyspace).module;
   }
 
   /** The built-in module that all members must bind for a restored keyspace, if any. */

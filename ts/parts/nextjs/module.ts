@@ -151,7 +151,9 @@ function revalidate(
   now: number,
 ): void {
   const { tags } = revalidations;
-  const last = ++revalidations.last;
+  // The clock keeps the numbers rising when a restore has rewound the stored one.
+  const last = Math.max(revalidations.last + 1, Math.floor(now));
+  revalidations.last = last;
   for (const name of names) {
     const revalidation = revalidationOf(revalidations, name, { now });
     const goesAt = Math.min(revalidation.goesAt, now + (after ?? 0));

@@ -197,7 +197,7 @@ export type EditAction = "retry" | "remove" | "cancel";
 export type EditResult = boolean | "stopped" | "wait" | number;
 
 /** Commands on any key of a queue. */
-export type QueueCommand = HeadCommand | SideCommand | PageCommand | { readonly type: "discard" };
+export type QueueCommand = HeadCommand | SideCommand | PageCommand;
 
 /** Tells a process whether to maintain the archive. */
 export interface Assignment {
@@ -266,15 +266,10 @@ export const queueModule: ValuePerKey<
   builtInVersion: 1,
   generatesCalls: true,
   restoreMarker: RESTORE_KEY,
+  jobCounter: { key: HEAD_KEY, count: countJobs },
   whileRestoring: heldQueue,
-  command(before, size, key, command, context) {
+  command(before, _size, key, command, context) {
     const { now } = context;
-    if (command.type === "discard") {
-      // See `restoreMarker`. The restore overwrites the head.
-      return key === HEAD_KEY || key === RESTORE_KEY
-        ? [null, 1, before, size]
-        : [null, 1, undefined, 0];
-    }
     if (key === HEAD_KEY) {
       const state = (before as QueueState | undefined) ?? emptyQueue(now);
       refreshTotals(state);
@@ -328,6 +323,13 @@ function heldQueue(since: number): typeof queueModule {
         ? [POLL_MS_MAX, 1]
         : queueModule.query(value, size, key, query, context),
   };
+}
+
+function countJobs(head: unknown, now: number): { total: number; leased: number } {
+  const { waiting, delayed, active, dead } = countsOf(head as QueueState, now);
+  const leases = (head as QueueState).leases.values();
+  const leased = leases.reduce((sum, [until, jobs]) => sum + (until > now ? jobs : 0), 0);
+  return { total: waiting + delayed + active + dead, leased };
 }
 
 /** Whether the head exists only because the queue was opened. */

@@ -104,10 +104,14 @@ export interface ValuePerKey<
   readonly builtInVersion?: number | undefined;
   /**
    * @internal For modules whose keys depend on each other: a key that a restore sets to the negated
-   * time before it writes, and to the time once it has finished. With `overwrite`, it first runs the
-   * command `{ type: "discard" }` on every key.
+   * time before it writes, and to the time once it has finished.
    */
   readonly restoreMarker?: string | undefined;
+  /** @internal Tells a restore from one key's value how many jobs it would replace. */
+  readonly jobCounter?: {
+    readonly key: string;
+    count(value: unknown, now: number): { total: number; leased: number };
+  };
   /**
    * @internal For modules that hand out work: the variant that runs while a restore, begun at
    * `since`, holds the keyspace.

@@ -15,4 +15,5 @@ export interface TransactionRecord {
   readonly read?: readonly RecordedKey[];
 }
 
-export type RecordedKey = readonly [keyspace: string, key: Key];
+/** The keyspace's number tells it from a later one of the same name. 0.5.0 did not store it. */
+export type RecordedKey = readonly [keyspace: string, key: Key, number?: number | undefined];

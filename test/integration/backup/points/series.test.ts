@@ -130,13 +130,12 @@ it("refuses a time in the future, and does not call an empty location damaged", 
   }
 });
 
-it("a time selects the only cluster that had a point by then", async () => {
+it("a time does not choose between clusters, even if only one had a point by then", async () => {
   const { storage, points } = await startSeries(2);
-  const successor = await startSeries(1, storage);
-  const [first] = successor.points as [RestorePoint];
-  expect(await roundAt(storage.location, first.time - 1)).toBe(2);
-  expect(await roundAt(storage.location, points[0]?.time)).toBe(1);
-  await expectCode(() => roundAt(storage.location, first.endTime), "INVALID_ARGUMENT");
+  await startSeries(1, storage);
+  const [{ location, time }] = points as [RestorePoint];
+  await expectCode(() => roundAt(storage.location, time), "INVALID_ARGUMENT");
+  expect(await roundAt(location, time)).toBe(1);
 });
 
 it("a writer that is killed at any step leaves only whole points, and no files for good", async () => {
@@ -358,7 +357,7 @@ it("keeps the points of two clusters with one name apart", async () => {
   const first = await startSeries(2);
   const { storage } = first;
   const second = await startSeries(0, storage);
-  await second.node.fleet.admin.restore(storage.location, { exact: true });
+  await second.node.fleet.admin.restore(first.points[0]?.location as string, { exact: true });
   const [own, foreign] = [await second.add(), await first.add()];
   await expireAll(storage, await second.add());
   expect(await restorable(storage)).toHaveLength(4);

@@ -125,8 +125,8 @@ async function numberAt(catalog: Catalog, time: number): Promise<number> {
 }
 
 /**
- * A time means the asking cluster's own points if they reach back that far, or else those of the only
- * cluster that had any by then. Anything else is a guess, since a new cluster writes points too.
+ * A time means the asking cluster's own points if they reach back that far. Anything else is a guess:
+ * another series may be its predecessor's or a stranger's, and a new cluster writes points too.
  */
 async function chooseCluster(
   all: readonly Catalog[],
@@ -134,22 +134,19 @@ async function chooseCluster(
 ): Promise<Catalog> {
   const own = await ownCluster?.();
   const choices: string[] = [];
-  const reaching: Catalog[] = [];
-  let mayHaveExpired = false;
+  const owned: { catalog: Catalog; reaches: boolean }[] = [];
   for (const catalog of all) {
     const points = await catalog.points();
     const newest = await catalog.firstReadable(catalog.numbers.reverse());
     const isOwn = newest !== undefined && newest.clusterId === own;
     const reaches = time !== undefined && points.some((point) => isUpTo(point, time));
-    if (isOwn && reaches) return catalog;
-    if (reaches) reaching.push(catalog);
-    else mayHaveExpired ||= catalog.oldest > 0;
+    if (isOwn) owned.push({ catalog, reaches });
     const cluster = isOwn ? "this cluster" : `cluster ${JSON.stringify(newest?.clusterName ?? "")}`;
     const keys = `the newest with ${points.at(-1)?.keys ?? 0} keys`;
     choices.push(`${catalog.location} (${cluster}: ${spanOf(points)}, ${keys})`);
   }
-  // A former cluster's points never expire, and must not stand in for its successor's expired ones.
-  if (reaching.length === 1 && !mayHaveExpired) return reaching[0] as Catalog;
+  // A copy of a cluster has its ID.
+  if (owned.length === 1 && owned[0]?.reaches) return owned[0].catalog;
   const { location } = (all[0] as Catalog).storage;
   const message = `${location} has restore points of ${all.length} clusters. Use one of these locations: ${choices.join("; ")}`;
   throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });

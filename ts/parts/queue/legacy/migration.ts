@@ -56,7 +56,7 @@ export class PageMigration {
     this.silentUntil = performance.now() + WARN_INTERVAL_MS;
     const message =
       `The queue ${this.connection.keyspace.name} cannot deliver waiting jobs: a key with some of ` +
-      "them is missing. Unless a restore is in progress, restore the queue with overwrite. If no " +
+      "them is missing. Unless a restore is in progress, restore the queue with exact. If no " +
       "backup has that key, skipMissing() abandons its jobs.";
     process.emitWarning(message, "RaftKV");
     return true;

@@ -1,10 +1,11 @@
 /** `raft-kv restore DIR` */
 
 import { checkRestoreOptions } from "../../../admin/backup/options.ts";
-import { withNewerKeyspaces } from "../../../admin/backup-file/newer-keyspaces.ts";
-import { withBackup } from "../../../admin/backup-file/open.ts";
-import { type RestoreSettings, restoreOpened } from "../../../admin/backup-file/restore.ts";
-import { selectSaved } from "../../../admin/backup-file/restore-scope.ts";
+import {
+  type RestoreSettings,
+  type ReviewPlan,
+  restoreBackup,
+} from "../../../admin/backup-file/restore.ts";
 import type {
   RestoredIds,
   RestoredKeyspace,
@@ -20,7 +21,7 @@ import { ProgressBar } from "../progress.ts";
 import { RemoteCluster } from "../remote.ts";
 import type { Column, Screen } from "../screen.ts";
 import { keyAsJson } from "../words.ts";
-import { KEYSPACES, NO_KEYSPACE, namesOf, progressReporter, showLost } from "./backup.ts";
+import { KEYSPACES, NO_KEYSPACE, namesOf, progressReporter } from "./backup.ts";
 
 const RESTORED: readonly Column<RestoredKeyspace>[] = [
   { title: "KEYSPACE", value: ({ name }) => name },
@@ -52,7 +53,7 @@ export const restore: CliCommand = {
     "'2026-11-25 14:30 +01:00', or is an age, as '10 minutes ago'.",
   options: {
     keyspaces: KEYSPACES,
-    overwrite: { type: "boolean", help: "overwrite keys whose value differs" },
+    overwrite: { type: "boolean", help: "overwrite keys whose value differs; deletes nothing" },
     exact: { type: "boolean", help: "overwrite, and delete the keys that the backup lacks" },
     prefix: { type: "string", help: "PREFIX: write and delete only keys with this prefix" },
     as: { type: "string", help: "NAME: restore one keyspace under this name, without alarms" },
@@ -60,34 +61,38 @@ export const restore: CliCommand = {
     reapply: { type: "boolean", help: "let partly undone transactions be applied again" },
     "dry-run": { type: "boolean", help: "check and count, and change nothing" },
   },
-  async run({ server, screen, json, positionals, options, confirm }) {
+  async run({ server, screen, errors, json, positionals, options, confirm }) {
     const location = positionals[0] as string;
     const settings = settingsOf(options);
     const { target } = new RemoteCluster(server);
-    const ownCluster = async () => (await target.source.describe()).clusterId;
-    // Opened once, so that a newer restore point cannot replace the confirmed one.
-    const view = await withBackup(location, { ...settings, ownCluster }, async (opened) => {
-      const backup = await withNewerKeyspaces(opened, target.source, settings);
-      const run = (dryRun: boolean) => {
-        const onProgress = progressReporter(new ProgressBar(screen, json));
-        const given = { ...settings, dryRun, onProgress };
-        return restoreOpened(backup, location, target, given).catch(suggestOverwrite);
-      };
-      const keyspaces = selectSaved(backup.view, settings);
-      if (!json) showLost(screen, { ...backup.view, keyspaces });
-      if (settings.dryRun) return run(true);
-      const { clusterName, startedAt } = backup.view;
-      const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
-      const isCounted = options.yes !== true && (settings.exact || settings.prefix !== undefined);
-      const size = isCounted ? "" : ` with ${pluralize(keys, "key")}`;
-      await confirm(
-        `Restore the backup of ${clusterName} taken at ${startedAt}${size} through ` +
-          `${server.address}, ${describeEffect(settings, isCounted ? await run(true) : undefined)}?`,
-      );
-      return run(false);
-    });
+    const bar = new ProgressBar(screen, json);
+    const onProgress = progressReporter(bar);
+    const isAsked = options.yes !== true;
+    const review: ReviewPlan = async (plan, count) => {
+      bar.clear();
+      if (!isAsked) return json ? undefined : showPlan(screen, plan);
+      const counted = await count();
+      bar.clear();
+      // Standard output is for the result.
+      showPlan(errors, plan);
+      showCounts(errors, counted, settings);
+      await confirm(`Restore through ${server.address}, ${describeEffect(settings, counted)}?`);
+    };
+    const view = await restoreBackup(location, target, { ...settings, onProgress }, review).catch(
+      suggestOverwrite,
+    );
+    bar.clear();
     if (json) screen.json(view);
-    else show(screen, view, settings);
+    else {
+      if (isAsked || settings.dryRun) showPlan(screen, view);
+      showCounts(screen, view, settings);
+      const { from, time } = view;
+      screen.line(
+        settings.dryRun
+          ? `dry run: this would write ${pluralize(total(view, "placed"), "key")} and delete ${pluralize(total(view, "deleted"), "key")}. Nothing was changed`
+          : `restored the state of ${from.name} at ${time}`,
+      );
+    }
     return EXIT.good;
   },
 };
@@ -107,35 +112,45 @@ function settingsOf(options: Invocation["options"]): RestoreSettings {
   }
 }
 
-function describeEffect(settings: RestoreSettings, counted: RestoreView | undefined): string {
-  const { overwrite, prefix, as } = settings;
-  if (counted === undefined) {
-    const how = overwrite ? "overwriting keys that differ" : "without overwriting existing keys";
-    return as === undefined ? how : `as ${as}, ${how}`;
-  }
-  const names = counted.keyspaces.map(({ name }) => name).join(", ");
+function describeEffect({ prefix }: RestoreSettings, view: RestoreView): string {
+  const names = view.keyspaces.map(({ name }) => name).join(", ");
   const within = prefix === undefined ? "" : ` with the prefix ${keyAsJson(toJson(prefix))}`;
-  const [written, deleted] = [total(counted, "placed"), total(counted, "deleted")];
-  return `writing ${pluralize(written, "key")} and deleting ${pluralize(deleted, "key")}${within} in ${names}`;
+  const [written, deleted] = [total(view, "placed"), total(view, "deleted")];
+  return `from ${view.from.name} at ${view.time} into ${view.into.name}, writing ${pluralize(written, "key")} and deleting ${pluralize(deleted, "key")}${within} in ${names}`;
 }
 
-function show(screen: Screen, view: RestoreView, settings: RestoreSettings): void {
-  const { exact, prefix, dryRun, time } = settings;
+function showPlan(screen: Screen, plan: Parameters<ReviewPlan>[0]): void {
+  const { from, into, time, omitted, leftAlone } = plan;
+  screen.line(`from  cluster ${from.name} (${from.id}) at ${time}`);
+  screen.line(
+    `into  ${from.id === into.id ? "the same cluster" : `cluster ${into.name} (${into.id})`}`,
+  );
+  for (const { name, reason } of omitted) warn(screen, `the backup lacks ${name}: ${reason}`);
+  for (const [reason, all] of Map.groupBy(leftAlone, (it) => it.reason))
+    screen.line(`left alone: ${all.map(({ name }) => name).join(", ")} (${reason})`);
+}
+
+function showCounts(screen: Screen, view: RestoreView, settings: RestoreSettings): void {
+  const { exact, prefix } = settings;
   const columns = exact ? [...RESTORED, DELETED] : RESTORED;
-  screen.table(columns, view.keyspaces, "the backup has no keyspaces");
+  screen.table(columns, view.keyspaces, "there is no keyspace to restore");
+  for (const { name, replacedJobs, addedIndexes, skippedIndexes, note } of view.keyspaces) {
+    if (replacedJobs)
+      warn(screen, `${name}: the saved jobs replace its ${pluralize(replacedJobs, "job")}`);
+    if (addedIndexes) screen.line(`${name}: indexes added: ${addedIndexes.join(", ")}`);
+    if (skippedIndexes)
+      warn(screen, `${name}: saved indexes not added: ${skippedIndexes.join(", ")}`);
+    if (note) screen.line(`${name}: ${note}`);
+  }
   if (view.ids !== undefined) showIds(screen, view.ids, settings);
   if (prefix !== undefined && view.keys === 0) {
     const hint = typeof prefix === "string" ? ". For array keys, write an array: '[\"acme\"]'" : "";
-    const text = `no key of the backup has the prefix ${keyAsJson(toJson(prefix))}${hint}`;
-    screen.line(screen.paint(text, "yellow"));
+    warn(screen, `no key of the backup has the prefix ${keyAsJson(toJson(prefix))}${hint}`);
   }
-  if (dryRun) {
-    const [written, deleted] = [total(view, "placed"), total(view, "deleted")];
-    screen.line(
-      `dry run: restoring the state of ${view.time} would write ${pluralize(written, "key")} and ` +
-        `delete ${pluralize(deleted, "key")}. Nothing was changed`,
-    );
-  } else if (exact || time !== undefined) screen.line(`restored the state of ${view.time}`);
+}
+
+function warn(screen: Screen, text: string): void {
+  screen.line(screen.paint(text, "yellow"));
 }
 
 function showIds(screen: Screen, ids: RestoredIds, { reapply }: RestoreSettings): void {
@@ -153,7 +168,7 @@ function showIds(screen: Screen, ids: RestoredIds, { reapply }: RestoreSettings)
       ? "Feeding them again repeats all their writes, including those"
       : "Feeding them again has no effect. Restore with --exact, no --prefix, and those keyspaces in --keyspaces too, or add --reapply to have all their writes repeated",
   ];
-  for (const text of lines) screen.line(screen.paint(text, "yellow"));
+  for (const text of lines) warn(screen, text);
 }
 
 function total({ keyspaces }: RestoreView, field: "placed" | "deleted"): number {
