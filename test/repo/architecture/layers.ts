@@ -140,7 +140,7 @@ export const SIBLINGS: Readonly<Record<string, readonly string[]>> = {
   "shard/leader/read": ["transfer", "unique"],
   "shard/leader/transactions": ["expiry", "intake", "write", "unique"],
   "shard/leader/transfer": ["write"],
-  "shard/leader/write": ["expiry", "hooks", "intake", "read", "unique"],
+  "shard/leader/write": ["hooks", "intake", "read", "unique"],
   "node/client": ["core", "keyspaces"],
   "node/consensus-groups": ["core"],
   "node/keyspaces": ["consensus-groups", "core", "wiring"],

@@ -1,130 +1,69 @@
-/** Dispatches commands on a shard's leader and handles gaining and losing leadership. */
+/** Runs a shard's leader: from its election, through each turn, until it steps down. */
 
 import { identityOfEncoded } from "../../base/codec/key.ts";
-import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
-import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { scheduler } from "../../base/flow/scheduler.ts";
+import { atTickEnd } from "../../base/flow/scheduler.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
-import { isClientNode } from "../../base/limits.ts";
-import type { KeyHash } from "../../replica/addon/engine-types.ts";
-import type { ReplicaContext } from "../../replica/machine/context.ts";
-import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
-import { isFinal } from "../../replica/machine/sessions.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
 import type { CachedKey } from "../cache/cached-key.ts";
 import type { CommittedKey } from "../cache/committed.ts";
-import type { KeyCache } from "../cache/key-cache.ts";
-import { type Call, encodedKey, parkedArgument, readArgument } from "../commands/calls.ts";
-import { acknowledgeBelow, type Sender, Senders } from "../commands/senders.ts";
-import {
-  type Answer,
-  AWAITS_TRANSFER,
-  isDiscarded,
-  isStep,
-  noLeader,
-  type Released,
-  RUN_AGAIN,
-  readApplyResult,
-  type StepCommand,
-  stale,
-} from "../format/entry.ts";
-import type { CommandRunner } from "../module/command.ts";
-import type { Expiry } from "../module/expiry.ts";
+import type { Call } from "../commands/calls.ts";
+import { isDiscarded, readApplyResult, type StepCommand } from "../format/entry.ts";
 import type { ShardObserver } from "../module/observer.ts";
 import type { CommandId } from "../protocol/command-id.ts";
-import type { HostedShard } from "../protocol/hosted-shard.ts";
-import { beingRestored, unreadableRefusal } from "../protocol/refusals.ts";
-import type { ClearCommand, ShardCommand, ShardReply } from "../protocol/requests.ts";
-import { blocksKey } from "../protocol/restore-scope.ts";
+import type { ShardReply } from "../protocol/requests.ts";
+import { ControlEntries } from "./control-entries.ts";
+import { Dispatcher } from "./dispatcher.ts";
 import { AlarmDispatcher, ExpiryScanner, QueryExpiry } from "./expiry/expiry.ts";
-import { Intake, OpenTickets } from "./intake/intake.ts";
-import { beingMoved } from "./read/reads.ts";
+import { deliverPending } from "./hooks/pending-events.ts";
+import { Intake } from "./intake/intake.ts";
+import type { LeaderContext } from "./leader-context.ts";
+import { readHolders } from "./read/listing.ts";
 import { ScanExpiry } from "./read/scan-expiry.ts";
-import type { Subscriptions } from "./read/subscriptions.ts";
 import { ShardClock } from "./shard-clock.ts";
-import type { ShardContext } from "./shard-context.ts";
 import type { Pause } from "./transactions/pauses.ts";
 import { ShardTransactions } from "./transactions/shard-transactions.ts";
-import { checkHandoffLimit } from "./transfer/handoff-limit.ts";
-import { UniqueTerms, type UniqueTermsContext } from "./unique/unique-terms.ts";
+import { UniqueTerms } from "./unique/unique-terms.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
 import { KeyQueues } from "./write/key-queues.ts";
-import type { ControlSection } from "./write/proposals.ts";
 import { PutGate } from "./write/put-gate.ts";
 
 /** The hash, the length and the expiry time that precede each key of a "puts applied" event. */
 const PUT_KEY_HEADER_BYTES = 16;
 
-/** The dependencies of `Leadership`. */
-export interface LeadershipContext
-  extends Omit<ShardContext, "notifyChanged" | "notifyOfEntry" | "decodeLimiter" | "isListening"> {
-  readonly group: number;
-  readonly shard: HostedShard & {
-    load: number;
-    readonly heldSince: number | null;
-    readonly mayBeBlocked: readonly BlockedKeys[];
-    readonly applied: number;
-  };
-  readonly keys: KeyCache;
-  readonly subscriptions: Subscriptions;
-  readonly holders: Pick<UniqueTermsContext, "holdersOf" | "isSettled">;
-  /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
-  readonly hashOf: (encoded: Uint8Array) => KeyHash | null;
-  /** A consensus group's implicit key, used by keyless commands; `null` for a shard. */
-  readonly onlyKey: CachedKey | null;
-  readonly runner: CommandRunner;
-  readonly alarmRunner: CommandRunner;
-  readonly time: ReplicaContext;
-  /** Whether followers or clients may hold read leases. */
-  readonly mayGrantLeases: () => boolean;
-  /** The keyspace's default TTL. */
-  expiry(): Expiry | null;
-  /** The refusal for a hash that the shard does not own, or `null`. */
-  outside(hash: number): Refusal | null;
-  /** Whether the host could do without seeing puts. */
-  mayAllowPuts(): boolean;
-  /** Reports that a transfer step was, or may have been, applied. */
-  moved(): void;
-  /** Reports that commands were returned to their callers. Later queued ones must follow. */
-  gaveUp(): void;
-  /** Reports that an abandoned entry was applied after all, so its hook events are pending. */
-  missed(): void;
-}
-
 /**
- * Connects the leader's components. Commands on owned keys go to `KeyQueues`. Forwarded commands on
- * other keys, and transfer steps, are logged unexecuted for the state machine to decide.
+ * Creates and connects the leader's components, and starts, flushes and resets them together. It
+ * exists on every replica, and is idle unless this node leads.
  */
 export class Leadership {
   readonly clock: ShardClock;
+  readonly dispatcher: Dispatcher;
   readonly intake: Intake;
+  readonly scanner: ExpiryScanner;
   readonly queryExpiry: QueryExpiry;
   readonly scanExpiry: ScanExpiry;
   readonly transactions: ShardTransactions;
   readonly puts: PutGate;
   readonly unique: UniqueTerms;
-  private readonly context: LeadershipContext;
+  private readonly context: LeaderContext;
   private readonly queues: KeyQueues;
   private readonly bulk: BulkOperations;
-  private readonly scanner: ExpiryScanner;
+  private readonly control: ControlEntries;
   private readonly alarms: AlarmDispatcher;
-  readonly senders: Senders = new Senders();
-  private readonly tickets: OpenTickets;
-  private readonly parked = new ParkedCalls();
-  /** Callbacks that reject the pending transfer steps with an unknown outcome. */
-  private readonly steps = new Set<() => void>();
-  /** The local callers' session, set by the first local command since the last flush. */
-  private own: Sender | null = null;
+  private isLeading = false;
+  /** Local commands deferred to the end of the turn. */
+  private readonly deferredCalls: Call[] = [];
+  /** Whether `endTurn` is scheduled. */
+  private isTurnWatched = false;
   private onFlushed: (() => void) | null = null;
   /** The cumulative size of the entries of puts. */
   private putBytes = 0;
   /** Whether a batch was committed. Other entries, such as checks, must not enable puts. */
   private hasWritten = false;
 
-  constructor(context: LeadershipContext) {
+  constructor(context: LeaderContext) {
     this.context = context;
     this.clock = new ShardClock(context);
-    this.tickets = new OpenTickets(context.sendResults);
     const { engine, group, node, runner, alarmRunner, time, shard, keys, callers } = context;
     this.puts = new PutGate({
       engine,
@@ -148,7 +87,7 @@ export class Leadership {
       time,
       idBudget: context.idBudget,
       heap: context.heap,
-      expiry: context.expiry,
+      expiry: () => shard.expiry,
       resume: (run) => this.resume(run),
       scheduleDue: (due, isAlarm) => this.scanner.expect(due, isAlarm),
       batchCommitted: ({ load, hash }, isChanged) => {
@@ -156,8 +95,8 @@ export class Leadership {
         this.hasWritten = true;
         if (isChanged) context.subscriptions.changed(hash);
       },
-      settled: (call, result) => this.settled(call, result),
-      take: (call) => this.dispatch(call),
+      settled: (call, result) => this.dispatcher.settled(call, result),
+      take: (call) => this.dispatcher.dispatch(call),
       madeProgress: () => callers.madeProgress(group),
       becameIdle: (key) => {
         if (key.value === undefined || !shard.owns(key.hash)) keys.drop(key);
@@ -172,15 +111,6 @@ export class Leadership {
         context.failed(
           new RaftKVError("COMMAND_FAILED", `an alarm: ${message}`, { cause: thrown }),
         ),
-    });
-    this.intake = new Intake({
-      take: (call, isForHost) => this.dispatchForwarded(call, isForHost),
-      resume: (take) => this.resume(take),
-      engine,
-      time,
-      submitter: context.submitter,
-      senders: this.senders,
-      tickets: this.tickets,
     });
     this.scanner = new ExpiryScanner({
       hasExpiryHook: () => shard.observer?.expired !== undefined,
@@ -208,8 +138,8 @@ export class Leadership {
       module: () => runner.module,
       observer: () => shard.observer,
       resume: (work) => this.resume(work),
-      outside: (hash) => context.outside(hash),
-      settled: (call, result) => this.settled(call, result),
+      outside: (hash) => shard.outside(hash),
+      settled: (call, result) => this.dispatcher.settled(call, result),
       cleared: (hash) => context.subscriptions.changed(hash),
       refused: ({ message, thrown }, count) => {
         const what = `a command on all keys, on ${count} of them: ${message}`;
@@ -217,12 +147,23 @@ export class Leadership {
       },
     });
     const { queues, bulk, clock } = this;
+    this.control = new ControlEntries(context, queues, bulk, clock);
+    this.dispatcher = new Dispatcher(context, queues, bulk, clock, (step) => this.step(step));
+    this.intake = new Intake({
+      take: (call, isForHost) => this.dispatcher.dispatchForwarded(call, isForHost),
+      resume: (take) => this.resume(take),
+      engine,
+      time,
+      submitter: context.submitter,
+      senders: this.dispatcher.senders,
+      tickets: this.dispatcher.tickets,
+    });
     this.queryExpiry = new QueryExpiry({ shard, keys, queues, bulk, clock });
     this.scanExpiry = new ScanExpiry({
       engine,
       group,
       mayBeDue: (now) => this.scanner.mayBeDue(now),
-      logTime: async () => void (await this.logAlone(() => undefined)),
+      logTime: async () => void (await this.control.logAlone(() => undefined)),
     });
     this.alarms = new AlarmDispatcher({
       tick: () => this.clock.tick(),
@@ -231,20 +172,21 @@ export class Leadership {
       heap: context.heap,
       queues,
       bulk,
-      flush: () => this.writeNow(),
+      flush: () => this.dispatcher.writeNow(),
     });
     this.transactions = this.createTransactions();
   }
 
   private createUniqueTerms(): UniqueTerms {
-    const { shard, holders, transactionPeers } = this.context;
+    const { engine, group, shard, transactionPeers } = this.context;
     return new UniqueTerms({
       keyspace: shard.keyspace,
-      holdersOf: holders.holdersOf,
-      isSettled: holders.isSettled,
+      holdersOf: (index, terms, { start, end }) =>
+        readHolders(engine, group, { start, end, index, terms }),
+      isSettled: (key) => shard.answerListedFromCache(key, undefined) === undefined,
       owns: (hash) => shard.owns(hash),
       // A bulk operation may be waiting for it.
-      barrier: async () => void (await this.logAlone(() => undefined, false)),
+      barrier: async () => void (await this.control.logAlone(() => undefined, false)),
       hasIntentBefore: (epoch) => this.transactions.hasIntentBefore(epoch),
       isPaused: () => this.transactions.isInBackupCut,
       window: () => transactionPeers.checkWindow(shard.keyspace),
@@ -255,7 +197,7 @@ export class Leadership {
   /** Enforces the unique indexes of a set, unless a newer one is in force. */
   enforce(indexes: IndexSet): void {
     if (indexes.version <= this.unique.version) return;
-    this.writeNow();
+    this.dispatcher.writeNow();
     this.unique.setIndexes(indexes);
   }
 
@@ -287,7 +229,7 @@ export class Leadership {
         // Each holds a ticket, and a sender has only a few for the whole shard.
         for (const call of key.takeWaiting()) {
           if (call.ticket === null) key.wait(call);
-          else this.sendCall(call);
+          else this.dispatcher.sendCall(call);
         }
       },
     });
@@ -315,25 +257,10 @@ export class Leadership {
     return this.queues.busy().filter((key) => key.isBeingRenewed(now));
   }
 
-  /** Whether any stored key may have expired or have an alarm to fire. */
-  mayBeDue(now: number): boolean {
-    return this.scanner.mayBeDue(now);
-  }
-
-  /** Schedules an expiry scan. */
-  scheduleExpiryScan(): void {
-    this.scanner.expect(0);
-  }
-
-  /** Deletes expired keys and fires due alarms, such as those that a restore has held. */
-  scanNow(): void {
-    this.scanner.wake();
-  }
-
   /** Proposes the deletion of expired keys. */
   private proposeExpired(sections: Uint8Array, taken: () => void): void {
-    if (this.isBlocking) {
-      this.onceFree(() => this.proposeExpired(sections, taken));
+    if (this.bulk.isBlocking) {
+      this.bulk.hold(() => this.proposeExpired(sections, taken));
       return;
     }
     const { shard, heap, time } = this.context;
@@ -348,15 +275,91 @@ export class Leadership {
     });
   }
 
-  /** Delivers the hook events left by earlier leaders or owners, up to log index `upTo`. */
-  deliverHookEvents(observer: ShardObserver, upTo: number = Number.POSITIVE_INFINITY): void {
-    this.queues.deliverHookEvents(observer, upTo);
+  /** Delivers the hook events left by earlier leaders or owners, ahead of new ones. */
+  deliverEarlierHookEvents(): void {
+    const { observer } = this.context.shard;
+    if (observer === null || !this.isLeading) return;
+    const { observesCommands, expired, alarmFired } = observer;
+    if (observesCommands === false && expired === undefined && alarmFired === undefined) return;
+    this.deliverHookEvents(observer, Number.POSITIVE_INFINITY);
+  }
+
+  /** The same, in a microtask. */
+  scheduleHookEvents(): void {
+    if (this.context.shard.observer !== null && this.isLeading)
+      queueMicrotask(() => this.deliverEarlierHookEvents());
+  }
+
+  /** Delivers pending hook events up to log index `upTo`. */
+  private deliverHookEvents(observer: ShardObserver, upTo: number): void {
+    const { engine, group, shard } = this.context;
+    const { hookQueue, mark } = this.queues;
+    if (observer.effect === undefined) {
+      hookQueue.stop();
+      const expose = (index: number) => shard.gate?.expose(index);
+      deliverPending({ engine, group, expose }, mark, observer, upTo);
+    } else if (upTo < Number.POSITIVE_INFINITY) hookQueue.announce(1);
+    else hookQueue.begin();
+  }
+
+  /** Accepts a local command. Its result is proposed at the end of the turn. */
+  callLocal(call: Call): void {
+    this.watchTurn();
+    const { deferredCalls, bulk, queues } = this;
+    // No command runs during a bulk operation or inside another command.
+    if (!this.isLeading || deferredCalls.length > 0 || bulk.isBlocking || queues.isRunning)
+      deferredCalls.push(call);
+    else this.runLocal(call);
+  }
+
+  private runLocal(call: Call): void {
+    try {
+      this.dispatcher.runLocal(call);
+    } catch (error) {
+      this.fail(error);
+      // The call may not have reached its key's queue.
+      this.context.callers.returnToCaller(call.request, call.isProposed);
+    }
+  }
+
+  /** Schedules `endTurn`. */
+  watchTurn(): void {
+    if (this.isTurnWatched) return;
+    this.isTurnWatched = true;
+    // Two microtasks, so that callers chained by promises share one entry, even if some await a
+    // query first.
+    atTickEnd(() => atTickEnd(this.endTurn));
+  }
+
+  /** Runs the deferred local commands, or returns them if this node does not lead, and flushes. */
+  readonly endTurn = (): void => {
+    this.isTurnWatched = false;
+    if (this.isLeading && this.bulk.isBlocking) {
+      this.bulk.hold(this.endTurn);
+      return;
+    }
+    if (!this.isLeading) this.returnDeferred();
+    for (const call of this.deferredCalls.splice(0)) this.runLocal(call);
+    this.flushOrFail();
+  };
+
+  private returnDeferred(): void {
+    for (const { request } of this.deferredCalls.splice(0))
+      this.context.callers.returnToCaller(request, false);
+  }
+
+  /** Like `flush`, but never throws. */
+  flushOrFail(): void {
+    try {
+      this.flush();
+    } catch (error) {
+      this.fail(error);
+    }
   }
 
   /** Proposes the batches of this event-loop turn. */
   flush(): void {
-    this.own = null;
-    this.queues.endTurn();
+    this.dispatcher.endTurn();
     this.onFlushed?.();
   }
 
@@ -367,51 +370,12 @@ export class Leadership {
 
   /** Starts leading. */
   begin(): void {
+    this.isLeading = true;
     this.clock.lead(this.queues.inFlight.hasUnanswered);
     this.scanner.start();
     this.queues.ids.start();
     this.transactions.begin();
     this.puts.update();
-  }
-
-  /** Runs a command from the local fast path. */
-  runLocal(call: Call): void {
-    call.sender = this.own ??= this.beginLocal();
-    this.dispatchInBurst(call);
-    if (this.queues.isFull) this.writeNow();
-  }
-
-  private writeNow(): void {
-    this.own = null;
-    this.queues.flush();
-  }
-
-  private beginLocal(): Sender {
-    this.clock.tick();
-    return this.ownSender();
-  }
-
-  /** The local callers' session, with an up-to-date acknowledgement. */
-  private ownSender(): Sender {
-    const { callers, callerSession } = this.context;
-    const sender = this.senders.own(callerSession.node, callerSession.incarnation);
-    acknowledgeBelow(sender, callers.acknowledged());
-    return sender;
-  }
-
-  /** Whether a command may run now: not during a bulk operation or inside another command. */
-  get isFree(): boolean {
-    return !this.bulk.isBlocking && !this.queues.isRunning;
-  }
-
-  /** Whether a bulk operation blocks all other work. */
-  get isBlocking(): boolean {
-    return this.bulk.isBlocking;
-  }
-
-  /** Calls back once no bulk operation is pending. */
-  onceFree(callback: () => void): void {
-    this.bulk.hold(callback);
   }
 
   /** Handles the apply result of an entry that this leader proposed. */
@@ -431,17 +395,15 @@ export class Leadership {
       this.context.keys.invalidateValues();
       this.context.subscriptions.notifyAll();
       this.context.moved();
-      this.context.missed();
+      this.deliverEarlierHookEvents();
       this.transactions.abandonedEntryApplied(index);
     }
     const { effects, released, needsFence } = readApplyResult(result);
     this.queues.sessions.enablesFence = needsFence;
     this.queues.committed(number, index, since, effects, deliveredAt);
-    for (const command of released) {
-      for (const call of this.parked.take(command)) this.answered(call, command.answer);
-    }
+    this.dispatcher.release(released);
     // Let the resumed batches acknowledge earlier results, without waiting for new calls.
-    if (!this.queues.isIdle) this.ownSender();
+    if (!this.queues.isIdle) this.dispatcher.ownSender();
     this.bulk.advance();
     if (this.hasWritten) this.puts.hostWrote();
   }
@@ -489,61 +451,20 @@ export class Leadership {
   }
 
   private logStep(step: StepCommand): Promise<ShardReply | Refusal> {
-    return new Promise((resolve, reject) => {
-      const giveUp = () => reject(noLeader());
-      const onResult = (effect: unknown) => {
-        this.steps.delete(giveUp);
-        this.context.moved();
-        this.transactions.rangeChanged();
-        resolve(effect as ShardReply | Refusal);
-      };
-      const send = () => {
-        const fault = checkHandoffLimit(this.context, step, this.queues);
-        if (fault !== null && step.type === "begin") return onResult(fault);
-        // The handoff then finds its transfer aborted, unless an earlier handoff was in flight.
-        if (fault !== null)
-          this.sendStep({ type: "abort", transfer: step.transfer }, () => undefined);
-        if (step.type === "begin") this.queues.ids.beforeSending(this.queues.sessions.senders);
-        if (step.type === "open") this.queues.ids.beforeReceiving();
-        this.clock.now();
-        this.sendStep(step, onResult);
-      };
-      this.steps.add(giveUp);
-      if (this.bulk.isBlocking) this.bulk.hold(send);
-      else send();
+    return this.control.logStep(step, () => {
+      this.context.moved();
+      this.transactions.rangeChanged();
     });
-  }
-
-  private sendStep(step: StepCommand, onResult: (effect: unknown) => void): void {
-    this.queues.send({ call: null, write: (writer) => writer.addStep(step), onResult });
   }
 
   /** Replicates a step of building indexes. Also resolves if it may have been lost. */
   async indexKeys(declared?: IndexSet): Promise<void> {
-    await this.logAlone((writer) => writer.addIndexKeys(declared));
+    await this.control.logAlone((writer) => writer.addIndexKeys(declared));
   }
 
   /** Adds or forgets idempotency keys. Resolves to `false` if the entry may have been lost. */
   restoreIds(ids: readonly CommandId[]): Promise<boolean> {
-    return this.logAlone((writer) => this.queues.ids.writeRestored(writer, ids));
-  }
-
-  /** Replicates an entry with the current time. Resolves to `false` if it may have been lost. */
-  private logAlone(write: ControlSection["write"], yieldsToBulk = true): Promise<boolean> {
-    return new Promise((resolve) => {
-      const giveUp = () => resolve(false);
-      const onResult = () => {
-        this.steps.delete(giveUp);
-        resolve(true);
-      };
-      const send = () => {
-        this.clock.now();
-        this.queues.sendAlone({ call: null, write, onResult });
-      };
-      this.steps.add(giveUp);
-      if (yieldsToBulk && this.bulk.isBlocking) this.bulk.hold(send);
-      else send();
-    });
+    return this.control.logAlone((writer) => this.queues.ids.writeRestored(writer, ids));
   }
 
   get bytesLogged(): number {
@@ -575,9 +496,9 @@ export class Leadership {
     const { callers, keys } = this.context;
     for (const { request, isProposed } of keys.clear(this.queues.busy()))
       callers.returnToCaller(request, isProposed);
-    for (const step of this.steps) step();
+    this.control.giveUp();
     this.intake.clear();
-    this.tickets.clear();
+    this.dispatcher.tickets.clear();
     this.queues.hookQueue.stop();
     this.queues.clear();
     this.unique.beginEpoch();
@@ -587,6 +508,7 @@ export class Leadership {
     this.puts.close();
     this.transactions.stop();
     this.transactions.reset();
+    this.returnDeferred();
   }
 
   /** Reports an unexpected error and abandons all pending work. */
@@ -596,6 +518,7 @@ export class Leadership {
   }
 
   stepDown(): void {
+    this.isLeading = false;
     this.queues.hookQueue.stop();
     this.queues.ids.stop();
     this.scanner.stop();
@@ -612,7 +535,6 @@ export class Leadership {
     const here = keys.clear(busy);
     subscriptions.notifyAll();
     this.intake.clear();
-    this.parked.clear();
     this.queues.clear();
     this.unique.beginEpoch();
     this.bulk.clear();
@@ -620,27 +542,11 @@ export class Leadership {
     this.scanner.startAgain();
     this.transactions.reset();
     this.puts.reset();
-    this.senders.clear();
-    this.own = null;
-    this.tickets.giveUp();
-    for (const step of this.steps) step();
-    this.steps.clear();
+    this.dispatcher.giveUp();
+    this.control.giveUp();
     for (const { request, isProposed: isWritten } of here)
       callers.returnToCaller(request, isWritten);
-    this.context.gaveUp();
-  }
-
-  private dispatchForwarded(call: Call, isForHost: boolean): void {
-    const isClient = isClientNode(call.sender.node);
-    // A shard with an implicit key is an application's consensus group.
-    const isForMembers = isForHost || this.context.onlyKey !== null;
-    if (isClient && isForMembers) this.settled(call, membersOnly());
-    else if (isForHost) this.dispatchForHost(call);
-    else if (call.keyEnd === call.keyStart) this.dispatchKeyless(call);
-    else if (this.isBlocking) this.onceFree(() => this.dispatchInBurst(call));
-    else this.dispatch(call);
-    // Flush early, so that the engine persists these commands while the next ones run.
-    if (this.queues.isFull) this.writeNow();
+    this.returnDeferred();
   }
 
   private resume(take: () => void): void {
@@ -658,162 +564,8 @@ export class Leadership {
       this.fail(error);
     }
   }
-
-  /** Dispatches a command, deferring it if a synchronous burst has used up its time. */
-  private dispatchInBurst(call: Call): void {
-    const { shard, keys } = this.context;
-    if (scheduler.isBurstOver() && shard.owns(call.hash))
-      this.queues.deferred.deferUntilCommit(keys.get(call));
-    this.dispatch(call);
-  }
-
-  /** Dispatches a keyed command. A resumed one runs even if a bulk operation has arrived since. */
-  private dispatch(call: Call): void {
-    const { shard, keys } = this.context;
-    const isOwned = shard.owns(call.hash);
-    if (isOwned && (shard.blocked === undefined || !this.isBlocked(call))) {
-      // The state machine would also find it stale, and refuse the whole batch.
-      if (call.request < call.sender.acknowledged) this.settled(call, stale());
-      else this.queues.take(keys.get(call), call);
-      return;
-    }
-    // Earlier commands on the key must be redirected first.
-    const key = keys.findOf(call);
-    if (key !== undefined && !key.isIdle) key.wait(call);
-    else if (call.ticket !== null) this.sendCall(call);
-    else
-      this.settled(
-        call,
-        isOwned ? beingRestored() : (this.context.outside(call.hash) ?? beingMoved()),
-      );
-  }
-
-  /** Whether a restore blocks a command's key. Transactions are checked before they claim theirs. */
-  private isBlocked(call: Call): boolean {
-    const { shard, keys } = this.context;
-    if (shard.blocked === undefined || call.hasNoCaller || !shard.owns(call.hash)) return false;
-    return blocksKey(shard.blocked, keys.get(call).key);
-  }
-
-  /** Logs a command on an unowned, locked or blocked key, to be parked, redirected or retried. */
-  private sendCall(call: Call): void {
-    this.queues.send({
-      call,
-      write: (writer) => {
-        writer.addCall(call.sender, call.request, encodedKey(call), parkedArgument(call));
-      },
-      onResult: (effect) => this.answered(call, (effect as readonly Answer[])[0]),
-    });
-  }
-
-  private answered(call: Call, answer: Answer): void {
-    const mustWait =
-      answer === RUN_AGAIN || (answer instanceof Refusal && answer.code === "NOT_YET");
-    if (mustWait && this.isBlocked(call)) this.settled(call, beingRestored());
-    else if (answer === RUN_AGAIN) this.dispatch(call);
-    else if (answer === AWAITS_TRANSFER) this.parked.add(call);
-    else this.settled(call, answer);
-  }
-
-  private dispatchKeyless(call: Call): void {
-    call.key = this.context.onlyKey;
-    if (call.key !== null) {
-      this.dispatch(call);
-      return;
-    }
-    let command: ShardCommand | ClearCommand | null | undefined;
-    try {
-      command = readArgument(call) as typeof command;
-    } catch (thrown) {
-      this.settled(call, unreadableRefusal(thrown));
-      return;
-    }
-    if (typeof command?.type !== "string") this.settled(call, noSuchCommand("without a type"));
-    else if (command.type === "allWithin" || command.type === "clear") this.bulk.add(call, command);
-    else if (isClientNode(call.sender.node)) this.settled(call, membersOnly());
-    else if (command.type === "place") this.bulk.add(call, command);
-    else if (command.type === "placeSpooled") this.bulk.addSpooled(call, command);
-    else if (isStep(command)) this.dispatchStep(call, command);
-    else this.settled(call, noSuchCommand(`of type ${String(command.type)}`));
-  }
-
-  /** A step comes as a command if its sender found no native leader to call. */
-  private dispatchStep(call: Call, step: StepCommand): void {
-    const onResult = (reply: ShardReply | Refusal) =>
-      this.settled(call, reply instanceof Refusal ? reply : new EncodedResult(encodeValue(reply)));
-    this.step(step).then(onResult, () => undefined); // On failure the ticket was already returned.
-  }
-
-  /** A consensus group is restored this way, because its other commands go to the module. */
-  private dispatchForHost(call: Call): void {
-    const command = readArgument(call) as ShardCommand | null | undefined;
-    if (command?.type === "place") this.bulk.add(call, command);
-    else if (command?.type === "placeSpooled") this.bulk.addSpooled(call, command);
-    else this.sendCheck(call);
-  }
-
-  /** Requests checksums. The result is their log index. */
-  private sendCheck(call: Call): void {
-    this.queues.send({
-      call,
-      write: (writer) => writer.addCheck(),
-      onResult: (index) => this.settled(call, index as number),
-    });
-  }
-
-  private settled(call: Call, result: Result): void {
-    const { ticket } = call;
-    this.context.heap.calls++;
-    // The call lives until its whole buffer settles, and must not pin the result or the value.
-    call.result = undefined;
-    if (ticket === null) {
-      this.context.callers.settled(call.request, result);
-      if (isFinal(result)) call.key = null;
-      if (result instanceof Refusal) result.thrown = undefined;
-      return;
-    }
-    this.tickets.settled(ticket, call, result);
-  }
 }
 
 function hasTransactions(): Refusal {
   return new Refusal("REJECTED", "the shard has unfinished transactions");
-}
-
-function membersOnly(): Refusal {
-  return new Refusal("REJECTED", "only members may send this command");
-}
-
-function noSuchCommand(which: string): Refusal {
-  return new Refusal("REJECTED", `a native shard has no command ${which}`);
-}
-
-/** The calls that the state machine has parked until their keys arrive by transfer. */
-class ParkedCalls {
-  /** Keyed by session and request number. */
-  private readonly calls = new Map<string, Call[]>();
-
-  /** Adds a call. A command may arrive twice, and each call needs a reply. */
-  add(call: Call): void {
-    const name = nameOf(call.sender, call.request);
-    const calls = this.calls.get(name);
-    if (calls === undefined) this.calls.set(name, [call]);
-    else calls.push(call);
-  }
-
-  /** Removes a released command's calls. One parked by another leader has none, and is retried. */
-  take(command: Released): readonly Call[] {
-    const name = nameOf(command, command.request);
-    const calls = this.calls.get(name) ?? [];
-    this.calls.delete(name);
-    return calls;
-  }
-
-  clear(): void {
-    this.calls.clear();
-  }
-}
-
-function nameOf({ node, incarnation }: Pick<Released, "node" | "incarnation">, request: number) {
-  return `${node}/${incarnation}/${request}`;
 }

@@ -2,10 +2,8 @@
 
 import { Reader, Writer, writeKey } from "../../base/codec/index.ts";
 import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
-import { captureValue, shareCaptured } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
-import { atTickEnd } from "../../base/flow/scheduler.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
 import type {
   ChangeQuery,
@@ -34,6 +32,7 @@ import { type CommittedKey, readCommitted } from "../cache/committed.ts";
 import { restoreOnFailure } from "../cache/failed-queries.ts";
 import { type CacheEvictor, KeyCache } from "../cache/key-cache.ts";
 import type { Call, Callers } from "../commands/calls.ts";
+import { SharedArguments } from "../commands/shared-arguments.ts";
 import { noLeader, type StepCommand } from "../format/entry.ts";
 import { alarmModule, CommandRunner } from "../module/command.ts";
 import type { Expiry } from "../module/expiry.ts";
@@ -62,7 +61,7 @@ import { KeyLookup } from "../read-cache/key-lookup.ts";
 import { KeyspaceFollowers, LocalReads } from "../read-cache/local-reads.ts";
 import { IndexBuilder } from "./index-builder.ts";
 import { Leadership } from "./leadership.ts";
-import { ABSENT, readHolders } from "./read/listing.ts";
+import { ABSENT } from "./read/listing.ts";
 import { answerRead, beingMoved, expiryPending } from "./read/reads.ts";
 import { Subscriptions } from "./read/subscriptions.ts";
 import type { ShardContext } from "./shard-context.ts";
@@ -92,8 +91,8 @@ export interface NativeShardOptions {
 }
 
 /**
- * A replica of a native shard. On the leader, commands run here against committed state and their
- * results are replicated. `KeyQueues` documents the write path.
+ * A replica of a native shard, as the host and callers see it. It tracks the shard's range and
+ * module, and answers queries. Writes go to `Leadership`, and `KeyQueues` documents their path.
  *
  * Guarantees:
  * - No result is reported before it is committed.
@@ -150,12 +149,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
   private ownedTo = 0;
   private readonly onlyKey: CachedKey | null;
   private readonly callers: Callers;
-  /** Local commands deferred to the end of the turn. */
-  private readonly deferredCalls: Call[] = [];
   /** False while the replica is quarantined or its code is being replaced. */
   private mayServe = true;
-  /** Whether `endTurn` is scheduled. */
-  private isTurnWatched = false;
   /** Whether this node won the election, even if it is still applying earlier entries. */
   private isElected = false;
   /** Work that arrived while it was applying them. */
@@ -164,7 +159,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   constructor(options: NativeShardOptions) {
     super();
     const { keyspace, group, module, index, place, hasOneKey = false } = options;
-    const { engine, node, callers, heap } = place;
+    const { engine, callers, heap } = place;
     this.heap = heap;
     this.callers = callers;
     this.hashOf = options.hashOf;
@@ -196,39 +191,19 @@ export class NativeShard extends NativeMachine implements HostedShard {
     });
     this.onlyKey = hasOneKey ? onlyKeyOf(this) : null;
     this.leadership = new Leadership({
+      group,
+      ...place,
+      shard: this,
       onlyKey: this.onlyKey,
       subscriptions: this.subscriptions,
-      holders: {
-        holdersOf: (index, terms, { start, end }) =>
-          readHolders(engine, group, { start, end, index, terms }),
-        isSettled: (key) => this.answerListedFromCache(key, undefined) === undefined,
-      },
-      engine,
-      group,
-      node,
-      callers,
-      callerSession: place.callerSession,
-      submitter: place.submitter,
-      heap,
-      idBudget: place.idBudget,
-      hasOthers: place.hasOthers,
-      shard: this,
       keys: this.keys,
       runner: this.runner,
       alarmRunner: this.alarmRunner,
       time: new ReplicaContext(() => undefined),
-      expiry: () => this.expiry,
-      outside: (hash) => this.outside(hash),
       mayAllowPuts: () => this.mayAllowPuts,
       moved: () => this.moved(),
-      gaveUp: () => this.returnCalls(),
-      missed: () => this.deliverHookEvents(),
-      spool: place.spool,
-      transactionPeers: place.transactionPeers,
       hashOf: options.hashOf ?? (() => null),
-      failed: place.failed,
       mayGrantLeases: () => this.localReads.isAllowed && place.isListening,
-      sendResults: place.sendResults,
     });
   }
 
@@ -249,7 +224,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   set observer(observer: ShardObserver | null) {
     this.currentObserver = observer;
     this.leadership.puts.update();
-    this.scheduleHookEvents();
+    this.leadership.scheduleHookEvents();
   }
 
   /** Whether the engine currently applies puts. */
@@ -331,7 +306,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.replaceModule(this.boundModule);
     this.leadership.puts.update();
     if (since !== null) return;
-    this.leadership.scanNow();
+    this.leadership.scanner.wake();
     this.subscriptions.notifyAll();
   }
 
@@ -390,7 +365,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
         this.unique.begin(this.indexBuilder.loggedVersion);
         this.leadership.begin();
         this.indexBuilder.resume();
-        this.deliverHookEvents();
+        this.leadership.deliverEarlierHookEvents();
       } else {
         this.leaderInfo = null;
         this.leadership.stepDown();
@@ -398,17 +373,13 @@ export class NativeShard extends NativeMachine implements HostedShard {
     }
     if (isLeading || !isElected) for (const take of this.early.splice(0)) take();
     this.flush();
-    if (!isLeading) this.endTurn();
+    if (!isLeading) this.leadership.endTurn();
   }
 
-  /** Accepts a local command. Its result is proposed at the end of the turn. */
+  /** Accepts a command from the local fast path. */
   callLocal(call: Call): void {
     this.meter.localCalls++;
-    this.watchTurn();
-    const { deferredCalls, leadership, leaderInfo } = this;
-    if (leaderInfo === null || deferredCalls.length > 0 || !leadership.isFree)
-      deferredCalls.push(call);
-    else this.runLocal(call);
+    this.leadership.callLocal(call);
   }
 
   /** Replicates a transfer step. @throws `NO_LEADER`, even if the step may have been applied */
@@ -432,50 +403,12 @@ export class NativeShard extends NativeMachine implements HostedShard {
         engine.resumeTimeFrom(group, time);
       }
     }
-    this.watchTurn();
+    this.leadership.watchTurn();
     const reply = await this.leadership.step(step);
     if (reply instanceof Refusal || reply.type !== "handedOver") return reply;
     const indexVersion = this.indexBuilder.loggedVersion;
     const added = { time: engine.groupTime(group), ...(indexVersion > 0 && { indexVersion }) };
     return { ...reply, certificate: { ...reply.certificate, ...added } };
-  }
-
-  private watchTurn(): void {
-    if (this.isTurnWatched) return;
-    this.isTurnWatched = true;
-    // Two microtasks, so that callers chained by promises share one entry, even if some await a
-    // query first.
-    atTickEnd(() => atTickEnd(this.endTurn));
-  }
-
-  private readonly endTurn = (): void => {
-    const { deferredCalls, leadership } = this;
-    this.isTurnWatched = false;
-    if (this.leaderInfo !== null && leadership.isBlocking) {
-      leadership.onceFree(this.endTurn);
-      return;
-    }
-    if (this.leaderInfo === null) this.returnCalls();
-    for (const call of deferredCalls.splice(0)) this.runLocal(call);
-    this.runLocal(null);
-  };
-
-  private returnCalls(): void {
-    for (const { request } of this.deferredCalls.splice(0))
-      this.callers.returnToCaller(request, false);
-  }
-
-  /** Runs a local command, or flushes if `call` is `null`. */
-  private runLocal(call: Call | null): void {
-    const { leadership } = this;
-    try {
-      if (call === null) leadership.flush();
-      else leadership.runLocal(call);
-    } catch (error) {
-      this.giveUp(error);
-      // The call may not have reached its key's queue.
-      if (call !== null) this.callers.returnToCaller(call.request, call.isProposed);
-    }
   }
 
   handle(type: number, from: EventBytes, at: number): void {
@@ -509,11 +442,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
   }
 
   withdraw(sender: SessionId, requests: readonly number[]): void {
-    this.leadership.senders.withdraw(sender, requests);
+    this.leadership.dispatcher.senders.withdraw(sender, requests);
   }
 
   flush(): void {
-    this.runLocal(null);
+    this.leadership.flushOrFail();
     this.heap.trim();
   }
 
@@ -535,7 +468,6 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.subscriptions.notifyAll();
     this.indexBuilder.close();
     this.leadership.close();
-    this.returnCalls();
   }
 
   query(request: Uint8Array): Result {
@@ -590,7 +522,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const { keyspace, module, observer, ttlContext: context, expiry } = this;
     const answer = runQueryWithExpiry(keyspace, module, this, found, argument, observer, context);
     if (expiry?.since === "use" && this.leaderInfo !== null) {
-      if (this.leadership.queryExpiry.extendTtl(key, expiry, this.now)) this.watchTurn();
+      if (this.leadership.queryExpiry.extendTtl(key, expiry, this.now)) this.leadership.watchTurn();
     }
     return answer;
   }
@@ -631,7 +563,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     if (this.leaderInfo === null)
       return found.ends > this.reach.time || key.dueAlarm(this.now) ? expiryPending() : undefined;
     const isOver = this.leadership.queryExpiry.expire(key);
-    this.watchTurn();
+    this.leadership.watchTurn();
     return isOver ? undefined : expiryPending();
   }
 
@@ -648,11 +580,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
   }
 
   deleteExpired(): void {
-    this.leadership.scanNow();
+    this.leadership.scanner.wake();
   }
 
   mayHaveExpired(now: number): boolean {
-    return this.leaderInfo === null || this.leadership.mayBeDue(now);
+    return this.leaderInfo === null || this.leadership.scanner.mayBeDue(now);
   }
 
   renewals(now: number): readonly CachedKey[] {
@@ -733,46 +665,14 @@ export class NativeShard extends NativeMachine implements HostedShard {
     if (this.leaderInfo === null) return;
     const hashes = this.ownedTo - this.ownedFrom;
     this.refreshInfo();
-    this.leadership.scheduleExpiryScan();
+    this.leadership.scanner.expect(0);
     if (this.ownedTo - this.ownedFrom === hashes) return;
     this.unique.beginEpoch();
-    this.scheduleHookEvents();
-  }
-
-  /** Delivers pending hook events ahead of new ones. */
-  private deliverHookEvents(): void {
-    const { observer } = this;
-    if (observer === null || this.leaderInfo === null) return;
-    const { observesCommands, expired, alarmFired } = observer;
-    if (observesCommands === false && expired === undefined && alarmFired === undefined) return;
-    this.leadership.deliverHookEvents(observer);
-  }
-
-  private scheduleHookEvents(): void {
-    if (this.observer !== null && this.leaderInfo !== null)
-      queueMicrotask(() => this.deliverHookEvents());
+    this.leadership.scheduleHookEvents();
   }
 }
 
 /** A consensus group's implicit key. Module functions see it as `undefined`. */
 function onlyKeyOf(shard: NativeShard): CachedKey {
   return new CachedKey(shard, undefined, 0, 0, 0, 0);
-}
-
-/** Captures arguments for a module with `copies: false`, whose values may retain parts of them. */
-class SharedArguments {
-  /** The last immutable argument, as passed and as captured. */
-  private constant: unknown = undefined;
-  private heldConstant: unknown = undefined;
-
-  /** Like `captureValue`, but reuses the capture of a repeated immutable argument. */
-  hold(argument: unknown, bytesMax: number, partsMax: number): unknown {
-    if (argument === this.constant) return this.heldConstant;
-    const held = captureValue(argument, bytesMax, partsMax, true);
-    if (shareCaptured(argument, held)) {
-      this.constant = argument;
-      this.heldConstant = held;
-    }
-    return held;
-  }
 }

@@ -1,4 +1,5 @@
 /** Errors and warnings while a node starts or stops, or a keyspace is created or removed. */
+
 import { once } from "node:events";
 import { join } from "node:path";
 import { afterEach, expect, it, vi } from "vitest";
@@ -11,6 +12,7 @@ import { RaftKVError, type ScheduledRun, type ValuePerKey } from "../../../../ts
 import { Core } from "../../../../ts/node/core/core.ts";
 import { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
 import { NodeAdminPorts } from "../../../../ts/node/wiring/admin-ports.ts";
+import { ControlEntries } from "../../../../ts/shard/leader/control-entries.ts";
 import { Leadership } from "../../../../ts/shard/leader/leadership.ts";
 import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
@@ -190,7 +192,7 @@ it("close rejects an in-flight transfer step, whose timeout would keep the proce
   const node = await openNode();
   await node.kv.openKeyspace("k", counterModule, null, policy);
   const stepping = vi.spyOn(Leadership.prototype, "step");
-  const unanswered = Leadership.prototype as unknown as { sendStep(): void };
+  const unanswered = ControlEntries.prototype as unknown as { sendStep(): void };
   vi.spyOn(unanswered, "sendStep").mockImplementation(() => undefined);
   const split = expectCode(() => node.fleet.admin.split("k_0"), "CLOSED");
   await eventually("a step", () => stepping.mock.calls.length > 0);

@@ -1,4 +1,5 @@
 /** Executes a key's commands and turns the resulting batch into a mutation. */
+
 import { largeMapsEncoded } from "../../../base/codec/encoder.ts";
 import { hasSameContent, isObject, thawed } from "../../../base/codec/loan.ts";
 import { detachString } from "../../../base/codec/text.ts";
@@ -10,13 +11,21 @@ import type { CachedKey, Savepoint } from "../../cache/cached-key.ts";
 import { chunksOf } from "../../cache/chunked-value.ts";
 import type { Committed } from "../../cache/committed.ts";
 import { HookView } from "../../cache/hook-view.ts";
+import type { AlarmPrecedence } from "../../cache/key-extras.ts";
 import { copyInserted, markOwn } from "../../cache/own-value.ts";
 import { encodedWeight } from "../../cache/weight.ts";
-import { type Call, lentArgument, readArgument } from "../../commands/calls.ts";
+import { Call, lentArgument, readArgument } from "../../commands/calls.ts";
 import type { IdempotencyKey } from "../../commands/idempotency.ts";
 import { BatchIndex } from "../../commands/ordering.ts";
 import { CHAINED_BASE, type ChunkPatch, type EntryWriter, RUN_AGAIN } from "../../format/entry.ts";
-import { type Alarms, encodeExpiryField, withAlarms } from "../../module/alarms.ts";
+import {
+  type Alarm,
+  type Alarms,
+  encodeExpiryField,
+  postponeAlarm,
+  withAlarms,
+  withoutAlarm,
+} from "../../module/alarms.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { describeThrown } from "../../module/describe.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
@@ -28,6 +37,8 @@ import type { ShardIds } from "./shard-ids.ts";
 
 /** Time spent rolling back failed commands after which later ones wait for the next batch. */
 const REVERT_MS_MAX = 5;
+/** How often, and for how long, chained alarms may run ahead of commands queued earlier. */
+const ALARMS_OVERTAKING = { times: 8, ms: 1_000 } as const;
 
 /** The dependencies of `Executor`. */
 export interface ExecutorContext {
@@ -48,6 +59,8 @@ export interface ExecutorContext {
   backlogRefusal(): Refusal | null;
   /** The stored result or the refusal for an idempotency key, or `RUN_AGAIN`. */
   storedResult(key: CachedKey, id: IdempotencyKey): Result | typeof RUN_AGAIN;
+  /** Reports that the application's alarm handler failed and will be retried. */
+  alarmFailed(refusal: Refusal): void;
   readonly checks: Pick<CheckedBatches, "termsOf" | "changed">;
 }
 
@@ -64,8 +77,36 @@ export class Executor {
     for (const runner of [context.runner, context.alarmRunner]) runner.checksWhole = false;
   }
 
-  /** Runs an alarm handler on a key with an empty batch. */
-  fireAlarm(key: CachedKey, call: Call): void {
+  /**
+   * Fires the key's earliest due alarm, as the only command of its batch, and reschedules it if it
+   * fails. Returns `false` if none is due.
+   */
+  fireAlarm(key: CachedKey, now: number): boolean {
+    const { alarmsAfter: alarms, alarmError } = key;
+    const alarm = key.dueAlarm(now);
+    if (alarms === null || alarm === null) return false;
+    const call = Call.forAlarm(key, alarm.name);
+    key.firedAlarm = alarm.name;
+    key.alarmsAfter = withoutAlarm(alarms, alarm);
+    key.isChanged = true;
+    key.alarmError = null;
+    if (alarmError === null) this.runAlarm(key, call);
+    else key.add(call);
+    const result = alarmError ?? call.result;
+    if (result instanceof Refusal) {
+      // A failure changes nothing except the alarm's time.
+      this.context.refresh(key);
+      key.alarmsAfter = postponeAlarm(alarms, alarm, now);
+      key.isChanged = true;
+      this.context.alarmFailed(result);
+    } else if (key.overtaken !== null) {
+      const added = key.alarmsAfter?.filter((it) => !alarms.includes(it)) ?? [];
+      overtake(key.overtaken, alarm, added, now);
+    }
+    return true;
+  }
+
+  private runAlarm(key: CachedKey, call: Call): void {
     const { runner, alarmRunner } = this.context;
     this.runner = alarmRunner;
     try {
@@ -488,4 +529,24 @@ function chunkIfLarge({ savepoint }: CachedKey, encoded: Uint8Array): Uint8Array
   const isLarge = encoded.length >= CHUNKED_VALUE_BYTES_MIN;
   const chunks = isLarge && savepoint?.mayBeChunked ? chunksOf(decodeValue(encoded)) : null;
   return chunks === null ? encoded : { replacesAll: true, chunks };
+}
+
+/**
+ * Keeps a chain of immediately due alarms from starving queued commands. The chain yields after the
+ * limits in `ALARMS_OVERTAKING`, unless it is catching up on time before the commands arrived.
+ */
+function overtake(
+  overtaken: AlarmPrecedence,
+  firedAlarm: Alarm,
+  added: readonly Alarm[],
+  now: number,
+): void {
+  const { since } = overtaken;
+  const again = added.filter(
+    ({ name, at }) => firedAlarm.at >= since || (name === firedAlarm.name && at <= firedAlarm.at),
+  );
+  const { times, ms } = ALARMS_OVERTAKING;
+  if (again.length === 0 || ++overtaken.times < times || now - since < ms) return;
+  overtaken.passed ??= new Set();
+  for (const { name } of again) overtaken.passed.add(name);
 }

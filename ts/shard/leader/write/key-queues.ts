@@ -26,9 +26,8 @@ import {
 } from "../../format/entry.ts";
 import { nextDueTime } from "../../module/alarms.ts";
 import type { ShardObserver } from "../../module/observer.ts";
-import { type AlarmContext, fireAlarm } from "../expiry/alarm.ts";
 import { changesIn, notifyCommand, notifyExpiry } from "../hooks/images.ts";
-import { DeliveryWatermark, deliverPending } from "../hooks/pending-events.ts";
+import { DeliveryWatermark } from "../hooks/pending-events.ts";
 import { HookRetryQueue } from "../hooks/retry-queue.ts";
 import {
   CheckedBatches,
@@ -48,6 +47,7 @@ import {
   isLate,
   writeBatch,
 } from "./executor.ts";
+import { FlushPolicy } from "./flush-policy.ts";
 import { KeyClaim } from "./key-claim.ts";
 import {
   Admission,
@@ -57,13 +57,6 @@ import {
 } from "./proposals.ts";
 import { encodeReplies } from "./replies.ts";
 import { type IdAdmission, ShardIds, type ShardIdsContext } from "./shard-ids.ts";
-
-/** Changed keys at which an entry is always proposed, because its own cost no longer matters. */
-const ENTRY_MUTATIONS_MAX = 512;
-/** Changed keys between two readings of the clock. Reading it for each would slow commands. */
-const MUTATIONS_PER_CLOCK_READ = 8;
-/** Execution time between two questions to the engine about proposing early. */
-const EARLY_CHECK_MS = 0.1;
 
 /** Bytes of values that a bulk command reads or writes per log entry. */
 const BULK_ENTRY_BYTES_MAX: number = 2 * 1024 * 1024;
@@ -110,7 +103,6 @@ export interface KeyQueuesContext
   /** Reports that commands ran after waiting for a value or for event-loop time. */
   resumed(): void;
   failed(error: unknown): void;
-  readonly alarmFailed: AlarmContext["alarmFailed"];
 }
 
 const NO_CALLS: readonly Call[] = [];
@@ -122,14 +114,14 @@ const NO_CALLS: readonly Call[] = [];
  * The write path:
  * 1. **Submit.** The caller numbers the command. If this node leads the shard, `LocalCalls` passes
  *    it directly to `NativeShard`; otherwise the engine forwards it to the leader's `Intake`.
- *    `Leadership` checks that the shard owns the key and calls `take`.
+ *    `Dispatcher` checks that the shard owns the key and calls `take`.
  * 2. **Admit.** The command queues on its `CachedKey` unless the key is ready (`KeyState`). A new
  *    batch needs capacity from `Admission` and the committed value from the cache or the engine. A
  *    due expiry or alarm is committed first.
  * 3. **Execute.** `Executor` runs the command on the cached value and adds it to the key's batch.
  *    If the command throws, the key rolls back to its `Savepoint`.
  * 4. **Propose.** At the end of the turn, `flush` encodes each batch as a mutation: base version,
- *    new value and results. The engine's batching rule may make that earlier or later.
+ *    new value and results. `FlushPolicy` may make that earlier or later.
  * 5. **Replicate.** The engine persists and commits the entry. Each replica accepts a mutation only
  *    if the base version, the key's ownership and the senders' sessions still permit it.
  * 6. **Reply.** `committed` receives the apply result. An accepted batch notifies the hook and
@@ -159,19 +151,11 @@ export class KeyQueues {
   private readonly overtakenLoads = new Set<CachedKey>();
   readonly sessions: EntrySessions = new EntrySessions();
   readonly inFlight: InFlightEntries = new InFlightEntries();
-  /** The commands in the open batches, and those queued on keys since the last commit. */
-  private executed = 0;
-  private blocked = 0;
   /** Whether the engine has released the batches, which then wait only for the end of the turn. */
   private isRoundDue = false;
   private readonly roundBatcher = new Batcher(() => this.joinRound());
-  /** When the clock was first read for the open batches in this tick, and their number at the last. */
-  private timedSince: number | null = null;
-  private timedMutations = 0;
-  /** The execution time at which the engine was last asked about them. */
-  private checkedMs = 0;
+  private readonly policy: FlushPolicy;
   private readonly executor: Executor;
-  private readonly alarms: AlarmContext;
   /** The hook's delivery mark and retry queue. */
   readonly mark: DeliveryWatermark = new DeliveryWatermark(() => this.write([], 0));
   readonly hookQueue: HookRetryQueue;
@@ -181,6 +165,7 @@ export class KeyQueues {
     this.context = context;
     this.values = new ValueLoader(context);
     const { engine, group, failed, heap, setWeight, take, madeProgress } = context;
+    this.policy = new FlushPolicy(engine, group, this.inFlight);
     const resumed = () => {
       this.notifyIdle();
       context.resumed();
@@ -225,7 +210,6 @@ export class KeyQueues {
       backlogRefusal: () => this.hookQueue.refusal,
       storedResult: (key, id) => this.ids.find(key.encoded, id),
     });
-    this.alarms = { executor: this.executor, refresh, alarmFailed: context.alarmFailed };
   }
 
   /** Whether application code is running. */
@@ -300,7 +284,7 @@ export class KeyQueues {
 
   private wait(key: CachedKey, call: Call): void {
     if (key.firedAlarm !== null) key.overtaken ??= { since: this.context.time.now, times: 0 };
-    this.blocked++;
+    this.policy.blocked++;
     key.wait(call);
   }
 
@@ -345,7 +329,7 @@ export class KeyQueues {
         return;
       }
       this.values.refresh(key);
-      if (fireAlarm(this.alarms, key, this.context.time.now)) {
+      if (this.executor.fireAlarm(key, this.context.time.now)) {
         this.admission.ran(key);
       } else {
         key.isExpiring = true;
@@ -385,19 +369,7 @@ export class KeyQueues {
 
   /** Whether to flush before the turn ends. */
   get isFull(): boolean {
-    const { length } = this.open;
-    if (length >= ENTRY_MUTATIONS_MAX) return true;
-    if (length < this.timedMutations + MUTATIONS_PER_CLOCK_READ) return false;
-    const now = performance.now();
-    this.timedMutations = length;
-    if (this.timedSince === null) [this.timedSince, this.checkedMs] = [now, 0];
-    const executionMs = now - this.timedSince;
-    if (executionMs < this.checkedMs + EARLY_CHECK_MS) return false;
-    this.checkedMs = executionMs;
-    // The engine no longer counts an applied entry, but its callers wait until this tick ends.
-    if (length < this.inFlight.partCount) return false;
-    const { engine, group } = this.context;
-    return engine.shouldProposeEarly(group, this.executed, Math.floor(executionMs * 1000));
+    return this.policy.isFull(this.open.length);
   }
 
   /** Whether nothing is queued or in flight. */
@@ -477,7 +449,7 @@ export class KeyQueues {
     call.result = result;
     done[0]?.add(call);
     this.sessions.add(call);
-    this.executed = 0;
+    this.policy.executed = 0;
     // A tally has checked its values, and a restored one may be the work of many commands.
     this.write(done, 0, Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY);
     this.sessions.clear();
@@ -502,15 +474,6 @@ export class KeyQueues {
     acknowledgeBelow(sessionIn(this.sessions.senders, node, incarnation), settled);
   }
 
-  /** Delivers pending hook events up to log index `upTo`. */
-  deliverHookEvents(observer: ShardObserver, upTo: number): void {
-    if (observer.effect === undefined) {
-      this.hookQueue.stop();
-      deliverPending(this.context, this.mark, observer, upTo);
-    } else if (upTo < Number.POSITIVE_INFINITY) this.hookQueue.announce(1);
-    else this.hookQueue.begin();
-  }
-
   /** Commits the executed commands, then the hook delivery mark. */
   async finish(): Promise<void> {
     this.flush();
@@ -520,16 +483,10 @@ export class KeyQueues {
 
   /** Flushes at the end of a turn. Entries with only mutations may wait for the engine's next round. */
   endTurn(): void {
-    const { engine, group } = this.context;
-    this.timedSince = null;
+    this.policy.stopTiming();
     if (this.sections.length > 0) this.flush();
     else if (this.unproposed === 0 || this.isRoundDue) return;
-    else if (engine.mayPropose(group, this.pendingCommands)) this.flush();
-  }
-
-  /** A hot key's queue counts only in part, or a few other commands would seem a full batch. */
-  private get pendingCommands(): number {
-    return this.executed + Math.min(this.blocked, this.executed);
+    else if (this.policy.mayPropose()) this.flush();
   }
 
   /** Proposes the held batches at the end of the turn, so that callers just answered join them. */
@@ -554,8 +511,8 @@ export class KeyQueues {
     if (open.length + batched.length + sections.length === 0) return;
     const parts = [...open, ...batched, ...sections];
     this.open = [];
-    this.timedSince = null;
-    this.timedMutations = this.executed = 0;
+    this.policy.stopTiming();
+    this.policy.restart();
     if (batched.length > 0) this.batched = [];
     this.sections = [];
     for (let from = 0; from < parts.length;) from = this.write(parts, from);
@@ -601,7 +558,7 @@ export class KeyQueues {
     deliveredAt: number,
   ): void {
     const { parts, first, bytes, onApplied } = this.inFlight.take(number);
-    this.blocked = 0;
+    this.policy.blocked = 0;
     this.deferred.begin(deliveredAt);
     let version = since;
     let place = first;
@@ -642,7 +599,8 @@ export class KeyQueues {
     this.deferred.clear();
     this.checks.clear();
     this.inFlight.clear();
-    this.timedMutations = this.executed = this.blocked = 0;
+    this.policy.restart();
+    this.policy.blocked = 0;
     this.mark.clear();
   }
 
@@ -716,7 +674,7 @@ export class KeyQueues {
   private run(key: CachedKey, call: Call): void {
     this.sessions.add(call);
     this.openBatch(key);
-    this.executed++;
+    this.policy.executed++;
     const { extraBytes } = key;
     this.executor.run(this.values.refresh(key), call);
     this.admission.ran(key, extraBytes);
