@@ -199,8 +199,8 @@ export class BatchCommit implements Commit {
   }
 
   get isShared(): boolean {
-    const { suspects, duplicates } = this.refusals;
-    return this.members.length > 1 || suspects.size + duplicates.size > 0;
+    const { refusedBy, duplicates } = this.refusals;
+    return this.members.length > 1 || refusedBy.size + duplicates.size > 0;
   }
 
   get hasReads(): boolean {
@@ -225,8 +225,8 @@ export class BatchCommit implements Commit {
       return;
     }
     this.members.push(member);
-    const suspected = this.refusals.suspects.get(member);
-    for (const key of suspected === undefined ? member.keys : keysOfSuspect(member, suspected)) {
+    const refusing = this.refusals.refusedBy.get(member);
+    for (const key of refusing === undefined ? member.keys : keysOfRefusal(member, refusing)) {
       const merged = this.find(key) ?? this.plan.add(key.blank());
       const parts = this.parts.get(merged) ?? [];
       this.parts.set(merged, parts);
@@ -270,7 +270,7 @@ export class BatchCommit implements Commit {
     this.distribute();
     const refused = this.refusals.find();
     for (const member of this.members)
-      if (!refused.has(member) && !this.refusals.suspects.has(member)) member.commit.recordIds?.();
+      if (!refused.has(member) && !this.refusals.refusedBy.has(member)) member.commit.recordIds?.();
     for (const [merged, parts] of this.parts) {
       if (!merged.isId) continue;
       merged.operations = [];
@@ -345,13 +345,13 @@ export class BatchCommit implements Commit {
     limit: TimeLimit,
     reservation: Reservation,
   ): Promise<BatchCommit | undefined> {
-    const { suspects, duplicates } = this.refusals.next();
+    const { refusedBy, duplicates } = this.refusals.next();
     const [group, other] = refusing;
-    const hasTakenIds = [...suspects.values()].some(({ isId }) => isId);
+    const hasTakenIds = [...refusedBy.values()].some(({ isId }) => isId);
     try {
       const isSimple = other === undefined && !this.hasReads && !hasTakenIds;
       if (isSimple && (group === undefined || committer.canGoFirst(this.keys, group))) {
-        const batch = merge(this.members, { suspects: new Map(), duplicates });
+        const batch = merge(this.members, { refusedBy: new Map(), duplicates });
         batch.firstGroup = group;
         return batch;
       }
@@ -526,9 +526,9 @@ export class BatchCommit implements Commit {
 }
 
 /** The key that refused a member, and its reads, on which the refusal may depend. */
-function keysOfSuspect({ keys }: BatchMember, suspected: PlannedKey): PlannedKey[] {
-  const read = keys.filter((key) => key !== suspected && key.read !== undefined);
-  return [suspected, ...read.map((key) => Object.assign(key.blank(), { read: key.firstRead }))];
+function keysOfRefusal({ keys }: BatchMember, refusing: PlannedKey): PlannedKey[] {
+  const read = keys.filter((key) => key !== refusing && key.read !== undefined);
+  return [refusing, ...read.map((key) => Object.assign(key.blank(), { read: key.firstRead }))];
 }
 
 function append({ operations }: PlannedKey, part: Part<BatchMember>): void {

@@ -28,8 +28,8 @@ export interface Refused<M> {
 
 /** The refusals that a round expects, because an earlier one found them. */
 export interface Expected<M> {
-  /** The key on which each suspect is expected to fail. */
-  readonly suspects: ReadonlyMap<M, PlannedKey>;
+  /** The members that are expected to fail, each with the key that refuses it. */
+  readonly refusedBy: ReadonlyMap<M, PlannedKey>;
   /** The unique term that each duplicate is expected to find taken. */
   readonly duplicates: ReadonlyMap<M, TermInsertion>;
 }
@@ -38,7 +38,7 @@ export interface Expected<M> {
  * The refusals in one attempt or dry run of a batch.
  *
  * A leader may refuse a member that no other shard has been sent, and later requests then omit it.
- * Any other member must pass. A *suspect*, which an earlier round found refused, is sent only to the
+ * Any other member must pass. One that an earlier round found refused is sent only to the
  * key that refused it, and must be refused again. If all that holds, the shards have staged exactly
  * what running the members one after the other would.
  *
@@ -46,7 +46,7 @@ export interface Expected<M> {
  * shards, which then undo it.
  */
 export class BatchRefusals<M extends Member> implements Expected<M> {
-  readonly suspects: ReadonlyMap<M, PlannedKey>;
+  readonly refusedBy: ReadonlyMap<M, PlannedKey>;
   readonly duplicates: ReadonlyMap<M, TermInsertion>;
   /** Set if the home shard has found other duplicates. */
   private corrected: ReadonlyMap<M, TermInsertion> | undefined;
@@ -66,7 +66,7 @@ export class BatchRefusals<M extends Member> implements Expected<M> {
   ) {
     this.members = members;
     this.parts = parts;
-    this.suspects = expected?.suspects ?? new Map();
+    this.refusedBy = expected?.refusedBy ?? new Map();
     this.duplicates = expected?.duplicates ?? new Map();
   }
 
@@ -152,18 +152,18 @@ export class BatchRefusals<M extends Member> implements Expected<M> {
   /** What the next round expects. */
   next(): Expected<M> {
     const refused = this.find();
-    const suspects = [...refused].filter(
+    const expected = [...refused].filter(
       ([member]) => member.hasReads || !this.confined.has(member),
     );
     const duplicates = [...(this.corrected ?? this.duplicates)];
     return {
-      suspects: new Map(suspects.map(([member, { part }]) => [member, part.key])),
+      refusedBy: new Map(expected.map(([member, { part }]) => [member, part.key])),
       duplicates: new Map(duplicates.filter(([member]) => !refused.has(member))),
     };
   }
 
   private mustPass(member: M): boolean | null {
-    if (this.suspects.has(member)) return false;
+    if (this.refusedBy.has(member)) return false;
     if (this.duplicates.has(member)) return true;
     return member.hasReads || (this.sent.get(member) ?? 0) > 1 ? true : null;
   }
