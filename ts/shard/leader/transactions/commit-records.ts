@@ -18,25 +18,21 @@ interface CommitRecord {
   readonly unresolved: Map<Participant, boolean>;
 }
 
-/** The dependencies of `CommitRecords`. */
-export interface CommitRecordsContext {
-  readonly peers: TransactionPeers;
-  /** Reports that a record can be forgotten. */
-  onResolved(): void;
-}
-
 /**
  * Tells each participant to install its intent, until it acknowledges through its log. Only then
  * may the record be forgotten, because recovery treats a missing record as an abort.
  */
 export class CommitRecords {
   bytes = 0;
-  private readonly context: CommitRecordsContext;
+  private readonly peers: TransactionPeers;
+  /** Reports that a record can be forgotten. */
+  private readonly onResolved: () => void;
   private readonly records = new Map<string, CommitRecord>();
   private resolved: AttemptId[] = [];
 
-  constructor(context: CommitRecordsContext) {
-    this.context = context;
+  constructor(peers: TransactionPeers, onResolved: () => void) {
+    this.peers = peers;
+    this.onResolved = onResolved;
   }
 
   get isEmpty(): boolean {
@@ -83,7 +79,7 @@ export class CommitRecords {
       unresolved.set(participant, true);
       const [keyspace, hash, position] = participant;
       const request = { type: "resolve", attempt, hash, position, isCommitted: true } as const;
-      void this.context.peers.sendToOwner(keyspace, hash, request).then((reply) => {
+      void this.peers.sendToOwner(keyspace, hash, request).then((reply) => {
         if (reply.type === "done") unresolved.delete(participant);
         else unresolved.set(participant, false);
         if (unresolved.size === 0 && this.records.get(name) === record) this.complete(name, record);
@@ -95,6 +91,6 @@ export class CommitRecords {
     this.records.delete(name);
     this.bytes -= bytes;
     this.resolved.push(attempt);
-    this.context.onResolved();
+    this.onResolved();
   }
 }

@@ -34,21 +34,17 @@ export interface Intent {
   recoverAt: number;
 }
 
-/** The dependencies of `Intents`. */
-export interface IntentsContext {
-  readonly peers: TransactionPeers;
-  /** Logs the outcome of a recovered intent. */
-  resolve(intent: Intent, isCommitted: boolean): void;
-}
-
 /** Tracks intents, oldest first, and asks the home shard about those that stay too long. */
 export class Intents {
   bytes = 0;
-  private readonly context: IntentsContext;
+  private readonly peers: TransactionPeers;
+  /** Logs the outcome of a recovered intent. */
+  private readonly resolve: (intent: Intent, isCommitted: boolean) => void;
   private readonly byAttempt = new Map<string, Intent>();
 
-  constructor(context: IntentsContext) {
-    this.context = context;
+  constructor(peers: TransactionPeers, resolve: (intent: Intent, isCommitted: boolean) => void) {
+    this.peers = peers;
+    this.resolve = resolve;
   }
 
   get isEmpty(): boolean {
@@ -104,7 +100,7 @@ export class Intents {
   }
 
   private async recoverOne(intent: Intent): Promise<void> {
-    const { peers, resolve } = this.context;
+    const { peers, resolve } = this;
     const { attempt, home } = intent;
     intent.recoverAt = Number.POSITIVE_INFINITY;
     const reply = await peers.sendToOwner(home[0], home[1], { type: "recover", attempt, home });

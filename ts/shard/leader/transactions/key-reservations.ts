@@ -17,7 +17,7 @@ interface Reservation {
  * reserved key, and queries do not. Reservations are not logged, and safety never depends on them:
  * losing one only costs an attempt.
  */
-export class Reservations {
+export class KeyReservations {
   private readonly queues: Pick<KeyQueues, "release">;
   private readonly byName = new Map<string, Reservation>();
 

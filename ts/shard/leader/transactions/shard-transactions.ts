@@ -8,6 +8,7 @@ import { Batcher } from "../../../base/flow/batcher.ts";
 import { isClientNode } from "../../../base/limits.ts";
 import type { KeyHash, NativeEngine } from "../../../replica/addon/engine-types.ts";
 import type { SessionId } from "../../../replica/machine/native-machine.ts";
+import type { PackedAnswer } from "../../../replica/machine/result.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { KeyCache } from "../../cache/key-cache.ts";
 import type { EntryWriter } from "../../format/entry.ts";
@@ -21,6 +22,7 @@ import {
 } from "../../format/transactions.ts";
 import { blocksKey } from "../../protocol/restore-scope.ts";
 import {
+  type AttemptId,
   attemptName,
   type CommitRequest,
   type DecideRequest,
@@ -45,9 +47,8 @@ import { CommitRecords } from "./commit-records.ts";
 import { type Evaluation, Evaluator, type EvaluatorContext } from "./evaluation.ts";
 import { INHERITED_RECOVERY_DELAY_MS, type Intent, Intents, RECOVERY_DELAY_MS } from "./intents.ts";
 import { KeyHold, KeyLocks } from "./key-locks.ts";
+import { KeyReservations } from "./key-reservations.ts";
 import { type Pause, type PauseKind, Pauses } from "./pauses.ts";
-import { attemptOf, PendingRequest, replyTo, sizeOf, tooHeavy } from "./pending-request.ts";
-import { Reservations } from "./reservations.ts";
 import type { StagedKey } from "./staged-key.ts";
 import { checkTerms, reserveTerms } from "./staged-terms.ts";
 
@@ -67,6 +68,8 @@ const UNFINISHED_BYTES_MAX: number = 8 * 1024 * 1024;
 const THROTTLED_BYTES_MAX: number = 64 * 1024 * 1024;
 /** As in the eviction fence. Recovery makes the home shard trust a prepare's stamp. */
 const STAMP_LEAD_SECONDS_MAX = 60;
+/** The approximate memory of a waiting request's key, besides its arguments. */
+const KEY_PLAN_BYTES = 512;
 
 const keyWriter = new Writer(256);
 
@@ -102,7 +105,7 @@ export class ShardTransactions {
   private readonly evaluator: Evaluator;
   private readonly intents: Intents;
   private readonly records: CommitRecords;
-  private readonly reservations: Reservations;
+  private readonly reservations: KeyReservations;
   /** The pending `reserve` requests, by reservation. */
   private readonly reserving = new Map<string, PendingRequest>();
   private readonly pauses = new Pauses();
@@ -124,16 +127,15 @@ export class ShardTransactions {
     const { peers, queues } = context;
     this.context = context;
     this.locks = new KeyLocks(queues);
-    this.reservations = new Reservations(queues);
+    this.reservations = new KeyReservations(queues);
     this.evaluator = new Evaluator(context);
-    this.intents = new Intents({
+    this.intents = new Intents(peers, (intent, isCommitted) =>
+      this.later(() => this.resolveOwn(intent, isCommitted)),
+    );
+    this.records = new CommitRecords(
       peers,
-      resolve: (intent, isCommitted) => this.later(() => this.resolveOwn(intent, isCommitted)),
-    });
-    this.records = new CommitRecords({
-      peers,
-      onResolved: () => this.pauses.has("handoff") && this.later(() => this.forgetResolved()),
-    });
+      () => this.pauses.has("handoff") && this.later(() => this.forgetResolved()),
+    );
   }
 
   /** The number of keys that intents have locked, and the age of the oldest intent. */
@@ -800,5 +802,69 @@ export class ShardTransactions {
     for (const key of this.reservations.keysBefore(now - STUCK_MS)) stuck.add(key);
     if (stuck.size > 0) bulk.refuseWaiting();
     for (const key of stuck) returnWaitingCommands(key);
+  }
+}
+
+/** A request from its arrival to its reply. */
+class PendingRequest {
+  readonly request: CommitRequest;
+  readonly caller: SessionId;
+  /** The name of the reservation that it uses. */
+  readonly reservation: string | undefined;
+  /** A repeated `reserve` replaces these two. */
+  since: number = performance.now();
+  reply: (reply: TransactionReply) => void;
+  hold: KeyHold | null = null;
+  /** Whether its operations have run, and it keeps its keys until it is proposed or refused. */
+  isStaged = false;
+  /** Whether its section may be in the log. */
+  isProposed = false;
+  /** Its share of `proposedBytes`. */
+  bytes = 0;
+
+  constructor(request: CommitRequest, caller: SessionId, reply: PendingRequest["reply"]) {
+    this.request = request;
+    this.caller = caller;
+    this.reply = reply;
+    const reservation = "keys" in request ? request.turn : undefined;
+    this.reservation =
+      reservation === undefined ? undefined : attemptName(attemptOf(caller, reservation));
+  }
+}
+
+function attemptOf({ node, incarnation }: SessionId, request: number): AttemptId {
+  return [node, incarnation, request];
+}
+
+/** The approximate memory that a request takes while it waits. */
+function sizeOf({ keys }: KeyedRequest): number {
+  let bytes = 0;
+  for (const [, operations, draft] of keys) {
+    bytes += KEY_PLAN_BYTES + (draft?.length ?? 0);
+    for (const [, { length }] of operations) bytes += length;
+  }
+  return bytes;
+}
+
+function tooHeavy(bytesMax: number): TransactionReply {
+  const message =
+    `the current values of the transaction's keys take more than ${bytesMax} bytes of memory. ` +
+    "Split it into smaller transactions, or raise the members' memory option";
+  return { type: "rejected", code: "TRANSACTION_TOO_LARGE", message };
+}
+
+/** The reply to a decision that did not commit with this entry. */
+function replyTo(verdict: Verdict, failure: TransactionReply): TransactionReply {
+  switch (verdict.verdict) {
+    case "committed":
+      return { type: "done", results: verdict.content as PackedAnswer[] };
+    case "refused":
+      return failure;
+    case "badStamp":
+      return { type: "badStamp", current: verdict.current };
+    case "notOwner":
+      return ELSEWHERE;
+    default:
+      return UNKNOWN;
   }
 }
