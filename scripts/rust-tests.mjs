@@ -44,10 +44,10 @@ export async function lintRust() {
 /**
  * Runs the selected tests, by default all. Each test gets its own process: engines in one process
  * share a thread, so one test's load could make another's leaders time out.
- * @param {{ crate?: string | undefined, suite?: "regular" | "slow" }} [selection]
+ * @param {{ crate?: string | undefined, suite?: "regular" | "slow", named?: string }} [selection]
  * @returns {Promise<import("./steps.mjs").Count>}
  */
-export async function testRust({ crate, suite } = {}) {
+export async function testRust({ crate, suite, named = "" } = {}) {
   if (crate !== undefined && !CRATES.includes(crate)) {
     throw new ScriptError(`unknown crate "${crate}": choose one of ${CRATES.join(", ")}`);
   }
@@ -62,7 +62,9 @@ export async function testRust({ crate, suite } = {}) {
   const wanted = suite === undefined ? [...slow, ...regular] : { slow, regular }[suite];
   /** @type {Required<import("./steps.mjs").Count>} */
   const count = { passed: 0, failed: [], durations: [] };
-  const tests = wanted.filter(({ folder }) => crate === undefined || crate === basename(folder));
+  const tests = wanted
+    .filter(({ folder }) => crate === undefined || crate === basename(folder))
+    .filter(({ name }) => name.includes(named));
   await Promise.all(tests.map((test) => inTurn(() => runTest(test, count))));
   return count;
 }

@@ -36,6 +36,7 @@ import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-tran
 import { KeyQueues } from "../../ts/shard/leader/write/key-queues.ts";
 import { ShardIds } from "../../ts/shard/leader/write/shard-ids.ts";
 import { EMPTY_TALLY, NONE, withCertificate } from "../unit/cluster/resharding/certificate.ts";
+import type { InjectedBug } from "./bug-seeds.ts";
 import { EngineCore } from "./engine-core.ts";
 import { eventFrames } from "./frames.ts";
 import type { SimulatedGroup } from "./group.ts";
@@ -43,15 +44,9 @@ import { NativeShardEngine } from "./native-shard-engine.ts";
 import { patch, together } from "./patch.ts";
 import type { TaskKind } from "./summary.ts";
 
-/** A bug, how to inject it, and the expected failure message. */
-export interface KnownBug {
-  readonly name: string;
-  inject(): () => void;
-  readonly violation: RegExp;
+interface KnownBug extends InjectedBug {
   /** The background tasks that expose it. */
   readonly tasks?: readonly TaskKind[];
-  /** The first seed to try, chosen because it detects the bug quickly. */
-  readonly seed: number;
 }
 
 function renewUnasked(this: { extend(askedAt: number): void }): void {
@@ -152,19 +147,16 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
     inject: () => patch(CachedKey.prototype, "isExpired", neverExpired),
     violation:
       /command .* saw a value \d+ ms after its expiry|differs from the input of this execution/,
-    seed: 2,
   },
   {
     name: "commands run before due alarms",
     inject: () => patch(CachedKey.prototype, "isDue", () => CachedKey.prototype.isExpired),
     violation: /differs from the input of this execution/,
-    seed: 1,
   },
   {
     name: "expired keys are never deleted",
     inject: () => patch(ExpiryScanner.prototype, "start", () => () => undefined),
     violation: /expired keys are still stored|no hook received the expiry|never fired/,
-    seed: 8,
   },
   {
     name: "commands returned by a leader are acknowledged",
@@ -178,33 +170,28 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
           },
       ),
     violation: /missed|lacks|took effect 0 times|and then undefined|no execution returned/,
-    seed: 2,
   },
   {
     name: "a batch runs on an uncommitted value",
     inject: () => patch(KeyQueues.prototype, "take", atOnce),
     violation:
       /missed|lacks|took effect|overtook|takes no commands|lost|malformed|and then|was told|no hook received|differs from the input of this execution/,
-    seed: 1,
   },
   {
     name: "a completed command runs again",
     inject: () => patch(KeyQueues.prototype, "refused", forgetful),
     violation: /took effect 2 times/,
-    seed: 4,
   },
   {
     name: "a shard ignores the clock of the shard that it receives keys from",
     inject: () => patch(NativeShardEngine.prototype, "resumeTimeFrom", () => () => undefined),
     violation: /the time of a key goes back|never fired/,
-    seed: 21,
   },
   {
     name: "a new leader answers before it has applied entries of earlier terms",
     inject: () => patch(EngineCore.prototype, "becomeLeader", readyTooSoon),
     violation:
       /missed .*, which was acknowledged|the time of group \d+ went back|was gone, and has come|the time of a key goes back/,
-    seed: 6,
   },
   {
     name: "a leader accepts a batch whose predecessor is missing",
@@ -218,32 +205,27 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
           },
       ),
     violation: /overtook/,
-    seed: 12,
   },
   {
     name: "a repeated idempotency key runs its command again",
     inject: () => patch(ShardIds.prototype, "find", () => () => RUN_AGAIN),
     violation: /took effect 2 times|returned \d+, and then \d+/,
-    seed: 1,
   },
   {
     name: "a request is sent again under a new number",
     inject: () => patch(RetryBatcher.prototype, "add", renumbered()),
     violation:
       /took effect 2 times|is not settled|overtook|was reported as not applied|but is unavailable/,
-    seed: 6,
   },
   {
     name: "a retry is applied again instead of being deduplicated",
     inject: () => patch(EntryWriter.prototype, "begin", perLeader),
     violation: /took effect 2 times/,
-    seed: 3,
   },
   {
     name: "the retry results of a range are not handed off",
     inject: () => forgeCertificates({ results: NONE }),
     violation: /took effect 2 times/,
-    seed: 7,
   },
   {
     name: "a range is opened without its certificate and its keys",
@@ -253,13 +235,11 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
         patch(RangeTransfer.prototype, "install", () => async () => undefined),
       ]),
     violation: /lost .*, which was committed|missed|lacks|differs/,
-    seed: 1,
   },
   {
     name: "later commands on a key are not held back while one waits",
     inject: () => patch(Lanes.prototype, "has", () => () => false),
     violation: /overtook/,
-    seed: 3,
   },
   {
     name: "commands see the time that their leader's clock shows",
@@ -269,27 +249,23 @@ const NATIVE_SHARD_BUGS: readonly KnownBug[] = [
         patch(NativeShardEngine.prototype, "groupTime", () => () => Date.now()),
       ]),
     violation: /the time of group \d+ went back/,
-    seed: 2,
   },
   {
     name: "leaders of later terms never become ready",
     inject: () => patch(Host.prototype, "lead", readyAtFirst),
     violation: /has a live majority but is unavailable/,
-    seed: 1,
   },
   {
     name: "a legacy leader serves reads before applying the committed entries that it has shown",
     inject: () => patch(Replica.prototype, "expose", () => () => undefined),
     violation: /missed .*, which was acknowledged/,
     tasks: ["listings"],
-    seed: 10,
   },
   {
     name: "a leader's lease is always valid",
     inject: () => patch(Leases.prototype, "holds", () => () => true),
     violation: /missed .*, which was acknowledged/,
     tasks: ["pauses"],
-    seed: 5,
   },
 ];
 
@@ -299,13 +275,11 @@ const COMMAND_LOG_BUGS: readonly KnownBug[] = [
     name: "a legacy group applies a retry again",
     inject: () => patch(Sessions.prototype, "find", () => () => undefined),
     violation: /took effect 2 times/,
-    seed: 1,
   },
   {
     name: "a leader serves reads before applying all committed entries",
     inject: () => patch(Leases.prototype, "missing", () => () => 0),
     violation: /a query of +missed/,
-    seed: 2,
   },
 ];
 
@@ -333,43 +307,36 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
     name: "reads do not wait for a transaction's locks",
     inject: () => patch(KeyLocks.prototype, "lock", () => () => undefined),
     violation: /a plain read missed t\d+/,
-    seed: 1,
   },
   {
     name: "a new leader does not load the intents",
     inject: () => patch(ShardTransactions.prototype, "load", () => () => undefined),
     violation: /missed t\d+|holds half of|in place of t\d+|no release of all locks/,
-    seed: 1,
   },
   {
     name: "a coordinator aborts after sending its decision",
     inject: () => patch(Coordinator.prototype, "decide", abortAfterwards),
     violation: /missed t\d+|holds half of|in place of t\d+/,
-    seed: 1,
   },
   {
     name: "a read-only transaction is not validated",
     inject: () => patch(Coordinator.prototype, "validate", () => async () => null),
     violation: /an audit holds half of/,
-    seed: 1,
   },
   {
     name: "a shared attempt ignores what its transactions have read",
     inject: () => patch(PlannedKey.prototype, "canFollow", () => () => true),
     violation: /missed t\d+|holds half of|in place of t\d+|wrongly reported/,
-    seed: 11,
   },
   {
     name: "a commit record is forgotten before all participants acknowledge",
     inject: () => patch(CommitRecords.prototype, "resolve", forgetAtOnce),
     violation: /missed t\d+|holds half of|in place of t\d+/,
-    seed: 8,
   },
   {
     name: "a backup does not pause transactions",
     inject: () => patch(ShardTransactions.prototype, "pause", () => () => NO_PAUSE),
     violation: /a backup (holds half of|missed) t\d+/,
-    seed: 1,
   },
 ];
 
@@ -378,19 +345,16 @@ const SNAPSHOT_BUGS: readonly KnownBug[] = [
     name: "a snapshot does not pause transactions",
     inject: () => patch(ShardTransactions.prototype, "pause", () => () => NO_PAUSE),
     violation: /a snapshot (holds half of|missed) t\d+/,
-    seed: 1,
   },
   {
     name: "the logs grow while a snapshot's shards are pinned",
     inject: () => patch(CutParticipant.prototype, "freeze", () => async () => undefined),
     violation: /a snapshot has t\d+ without its cause/,
-    seed: 2,
   },
   {
     name: "a snapshot shares a cut that began before its call",
     inject: () => patch(Snapshots.prototype, "join", joinCutInFlight),
     violation: /a snapshot missed t\d+/,
-    seed: 3,
   },
 ];
 
@@ -418,28 +382,24 @@ const TASK_BUGS: readonly KnownBug[] = [
     inject: () => patch(Replica.prototype, "expose", () => () => undefined),
     violation: /a query of key-\d+ missed/,
     tasks: ["listings"],
-    seed: 39,
   },
   {
     name: "a backup omits the keys of a range",
     inject: () => patch(BackupScans.prototype, "next", () => async () => null),
     violation: /a backup lacks/,
     tasks: ["backups"],
-    seed: 1,
   },
   {
     name: "a watch identifies its keyspace by name only",
     inject: () => patch(Watch.prototype, "groups", byName),
     violation: /registrations .* are seen together/,
     tasks: ["removals"],
-    seed: 5,
   },
   {
     name: "shards keep the options that they were made with",
     inject: () => patch(ShardOptions.prototype, "align", () => async () => undefined),
     violation: /has another .* than its keyspace/,
     tasks: ["options"],
-    seed: 1,
   },
 ];
 
@@ -454,6 +414,5 @@ export const KNOWN_BUGS: readonly KnownBug[] = [
     inject: () => patch(Lock.prototype, "renew", () => renewUnasked),
     violation: /still holds (till|door)/,
     tasks: ["parts"],
-    seed: 22,
   },
 ];

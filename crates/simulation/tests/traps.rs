@@ -1,9 +1,17 @@
 //! Tests the simulation itself: it must detect each deliberately injected bug.
+//!
+//! `npm run test:slow` runs only the stored seed of each trap. `npm run test:long` searches if that
+//! one is stale, and `npm run test:seeds` also stores what it finds.
+
+use std::io::Write;
 
 use raft_kv_simulation::{Outcome, Plan, PutGuard, ReadLeaseGuard, Trap, simulate};
 
-/// The number of seeds to try per trap.
-const SEEDS: u64 = 60;
+/// Lines of `SEED TRAP`. The last one for a trap counts.
+const STORED_SEEDS: &str = "tests/trap-seeds.txt";
+
+/// The number of seeds that a search tries per trap.
+const SEARCHED_SEEDS: u64 = 60;
 
 /// The number of faults per seed.
 const STEPS: u32 = 10;
@@ -13,33 +21,55 @@ const LEASE_STEPS: u32 = 3;
 
 const STALE_READ: &str = "commands under a read lease";
 
-/// Asserts that the first violation matches one of `violations`, and that the same seed passes with
-/// the safeguard enabled.
-fn assert_detected(trap: Trap, steps: u32, violations: &[&str]) {
-    assert_detected_from(1, trap, steps, violations);
+fn stored_seed(trap: &str) -> Option<u64> {
+    let lines = std::fs::read_to_string(STORED_SEEDS).expect("tests run in the crate's folder");
+    let mut stored = lines.lines().filter_map(|line| line.split_once(' '));
+    let (seed, _) = stored.rfind(|(_, name)| *name == trap)?;
+    seed.parse().ok()
 }
 
-/// Like `assert_detected`, but skips early seeds that find nothing or hit a different symptom.
-fn assert_detected_from(first: u64, trap: Trap, steps: u32, violations: &[&str]) {
+fn store_seed(trap: &str, seed: u64) {
+    // One write, because other tests append concurrently.
+    let line = format!("{seed} {trap}\n");
+    let file = std::fs::File::options().append(true).open(STORED_SEEDS);
+    file.and_then(|mut file| file.write_all(line.as_bytes()))
+        .expect("the checkout is writable");
+}
+
+/// Asserts that a seed ends in one of `violations`, and that it passes with the safeguard enabled.
+fn assert_detected(trap: Trap, steps: u32, violations: &[&str]) {
+    let name = format!("{trap:?}");
+    let is_storing = std::env::var_os("RAFT_KV_STORE_SEEDS").is_some();
+    let is_searching = is_storing || std::env::var_os("RAFT_KV_TEST_LONG").is_some();
+    let (searched, problem) = if is_searching {
+        (SEARCHED_SEEDS, "no seed finds the bug")
+    } else {
+        (
+            0,
+            "no stored seed finds the bug: run `npm run test:seeds -- rust`",
+        )
+    };
     let plan = |seed| Plan {
         steps,
         trap: Some(trap),
         ..Plan::new(seed)
     };
-    let broken = (first..first + SEEDS).find_map(|seed| match simulate(plan(seed)).outcome {
-        Outcome::Passed => None,
-        Outcome::Violated(message) => Some((seed, message)),
+    let mut seeds = stored_seed(&name).into_iter().chain(1..=searched);
+    let found = seeds.find(|&seed| {
+        let outcome = simulate(plan(seed)).outcome;
+        eprintln!("seed {seed}: {outcome:?}");
+        matches!(outcome, Outcome::Violated(message)
+            if violations.iter().any(|violation| message.contains(violation)))
     });
-    let (seed, message) = broken.unwrap_or_default();
-    let is_expected = violations
-        .iter()
-        .any(|violation| message.contains(violation));
-    assert!(is_expected, "seed {seed}, {trap:?}: {message:?}");
+    let seed = found.expect(problem);
     let guarded = Plan {
         guarded: true,
         ..plan(seed)
     };
     assert_eq!(simulate(guarded).outcome, Outcome::Passed, "seed {seed}");
+    if is_storing {
+        store_seed(&name, seed);
+    }
 }
 
 #[test]
@@ -54,7 +84,7 @@ fn detects_lease_kept_through_leadership_transfer() {
 
 #[test]
 fn detects_lease_kept_through_leader_removal() {
-    assert_detected_from(2, Trap::RemovesLeader, STEPS, &["linearizable"]);
+    assert_detected(Trap::RemovesLeader, STEPS, &["linearizable"]);
 }
 
 #[test]
@@ -102,33 +132,33 @@ fn detects_vote_after_losing_acknowledged_entries() {
 }
 
 /// Like `assert_detected`, for a guard of puts.
-fn assert_puts_need(first: u64, guard: PutGuard) {
-    assert_detected_from(first, Trap::PutsLack(guard), STEPS, &["registers"]);
+fn assert_puts_need(guard: PutGuard) {
+    assert_detected(Trap::PutsLack(guard), STEPS, &["registers"]);
 }
 
 #[test]
 fn detects_puts_taken_without_their_predecessor() {
-    assert_puts_need(1, PutGuard::Predecessor);
+    assert_puts_need(PutGuard::Predecessor);
 }
 
 #[test]
 fn detects_puts_overtaking_a_command_in_the_host() {
-    assert_puts_need(1, PutGuard::BehindHost);
+    assert_puts_need(PutGuard::BehindHost);
 }
 
 #[test]
 fn detects_puts_overtaking_an_unfinished_round() {
-    assert_puts_need(1, PutGuard::BehindRound);
+    assert_puts_need(PutGuard::BehindRound);
 }
 
 #[test]
 fn detects_puts_continuing_after_a_failed_round() {
-    assert_puts_need(1, PutGuard::FailedRound);
+    assert_puts_need(PutGuard::FailedRound);
 }
 
 #[test]
 fn detects_puts_answered_before_the_leader_drops_its_cache() {
-    assert_puts_need(1, PutGuard::Announcement);
+    assert_puts_need(PutGuard::Announcement);
 }
 
 /// Like `assert_detected`, with the scenario that `lease_faults.rs` has for the guard.

@@ -1,41 +1,35 @@
 /** Mutation tests: the simulation must detect each bug that is injected into unique indexes. */
-import { expect, test } from "vitest";
 import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-transactions.ts";
 import { CheckedBatches } from "../../ts/shard/leader/unique/checked-batches.ts";
 import { TermReservations } from "../../ts/shard/leader/unique/term-reservations.ts";
 import { UniqueTerms } from "../../ts/shard/leader/unique/unique-terms.ts";
 import { FINDING } from "../../ts/shard/protocol/unique-terms.ts";
-import type { KnownBug } from "./known-bugs.ts";
+import { detects, type InjectedBug } from "./bug-seeds.ts";
 import { patch } from "./patch.ts";
 import { simulate } from "./simulation.ts";
 
-const SEEDS_MAX = 12;
 const DUPLICATE = /both have the term/;
 
-const BUGS: readonly KnownBug[] = [
+const BUGS: readonly InjectedBug[] = [
   {
     name: "a probe ignores the reservations of competing writes",
     inject: () => patch(UniqueTerms.prototype, "findReservation", () => async () => FINDING.free),
     violation: DUPLICATE,
-    seed: 1,
   },
   {
     name: "a transaction's terms are not checked",
     inject: () => patch(ShardTransactions.prototype, "afterCheck", () => proceedUnchecked),
     violation: DUPLICATE,
-    seed: 1,
   },
   {
     name: "a bulk step is not checked",
     inject: () => patch(CheckedBatches.prototype, "checkBulk", () => forgetInsertions),
     violation: DUPLICATE,
-    seed: 1,
   },
   {
     name: "a key that gives up a term still counts as its holder",
     inject: () => patch(TermReservations.prototype, "lossesOf", () => () => []),
     violation: /a swap was refused/,
-    seed: 1,
   },
 ];
 
@@ -48,11 +42,4 @@ function forgetInsertions(this: { insertions: Map<unknown, unknown> }): boolean 
   return false;
 }
 
-test.each(BUGS)("the simulation detects that $name", async ({ inject, violation, seed: first }) => {
-  const restore = inject();
-  const runSeeds = async () => {
-    for (let seed = first; seed < first + SEEDS_MAX; seed++)
-      await simulate(seed, { duration: 6_000, tasks: ["indexes"], callersPerNode: 0 });
-  };
-  await expect(runSeeds().finally(restore)).rejects.toThrow(violation);
-});
+detects(BUGS, (seed) => simulate(seed, { duration: 6_000, tasks: ["indexes"], callersPerNode: 0 }));

@@ -1,14 +1,12 @@
 /** Mutation tests: the simulation of puts must notice if one of the host's guards is gone. */
-import { expect, onTestFinished, test } from "vitest";
 import { type CachedKey, ValueLoader } from "../../ts/shard/cache/cached-key.ts";
 import type { Committed } from "../../ts/shard/cache/committed.ts";
 import { KeyQueues } from "../../ts/shard/leader/write/key-queues.ts";
 import { PutGate } from "../../ts/shard/leader/write/put-gate.ts";
-import type { KnownBug } from "./known-bugs.ts";
+import { detects, type InjectedBug } from "./bug-seeds.ts";
 import { patch, together } from "./patch.ts";
 import { simulatePuts } from "./puts/puts.ts";
 
-const SEEDS_MAX = 12;
 const STALE = /saw \d+ after \d+/;
 
 function keepLoads(real: KeyQueues["invalidate"]) {
@@ -34,24 +32,21 @@ function ignoreConflicts(real: PutGate["excludes"]) {
   };
 }
 
-const BUGS: readonly KnownBug[] = [
+const BUGS: readonly InjectedBug[] = [
   {
     name: "the leader keeps a cached value that a put has replaced",
     inject: () => patch(KeyQueues.prototype, "invalidate", () => () => undefined),
     violation: /(saw|began with) \d+ after \d+/,
-    seed: 1,
   },
   {
     name: "the leader caches a loaded value that a put has overtaken",
     inject: () => patch(KeyQueues.prototype, "invalidate", keepLoads),
     violation: /a command on \w+ began with/,
-    seed: 1,
   },
   {
     name: "a batch takes the version of a value that it reloads after a put",
     inject: () => patch(ValueLoader.prototype, "found", adoptVersion),
     violation: STALE,
-    seed: 1,
   },
   {
     name: "puts do not pause for a command that has to run again",
@@ -61,20 +56,12 @@ const BUGS: readonly KnownBug[] = [
         patch(PutGate.prototype, "pause", () => () => undefined),
       ]),
     violation: /a command on \w+ starved/,
-    seed: 1,
   },
   {
     name: "a transaction does not wait for puts",
     inject: () => patch(PutGate.prototype, "excludes", () => () => true),
     violation: /a transaction on \w+ (starved|saw)/,
-    seed: 1,
   },
 ];
 
-test.each(BUGS)("the simulation detects that $name", async ({ inject, violation, seed }) => {
-  onTestFinished(inject());
-  const simulateSeeds = async () => {
-    for (let at = 0; at < SEEDS_MAX; at++) await simulatePuts(seed + at);
-  };
-  await expect(simulateSeeds()).rejects.toThrow(violation);
-});
+detects(BUGS, (seed) => simulatePuts(seed));
