@@ -29,6 +29,8 @@ const SKIPPED = [
 
 function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlineConfiguration {
   return {
+    // Otherwise vitest evaluates this file, and so bundles the tests, again for each project.
+    extends: false,
     plugins: [plugin],
     test: {
       // A native addon is loaded per process: forks, never worker threads.
