@@ -48,6 +48,19 @@ test("idle queues make no calls, and their workers still notice every job", asyn
   await expect.poll(() => ran.toSorted()).toEqual(["added", "enqueued", "resumed"]);
 });
 
+test("concurrent statuses and pages share their walks over the head's jobs", async () => {
+  const queue = await openQueue<typeof DATA>("walked", { kv: allKvs().at(-1)! });
+  await queue.addMany([{ data: DATA }, { data: DATA }]);
+  using views = vi.spyOn(QueueConnection.prototype, "view");
+  const callers = Array.from({ length: 400 });
+  await Promise.all(callers.map(() => queue.status()));
+  const pages = await Promise.all(callers.map(() => queue.list("waiting")));
+  const walks = views.mock.calls.filter(([{ view }]) => view === "oldest" || view === "list");
+  expect(walks.length).toBeLessThan(callers.length / 10);
+  expect(pages[0]!.jobs).toHaveLength(2);
+  expect(new Set(pages.map(({ jobs }) => jobs[0]!.data)).size).toBe(callers.length);
+});
+
 scales("queue with a backlog", {
   open: async (kv, name) => ({
     kv,

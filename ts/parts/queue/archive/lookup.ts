@@ -34,8 +34,8 @@ export class JobLookup {
   private readonly connection: QueueConnection;
   private readonly archive: Archive;
   private readonly upgrade: () => Promise<void>;
-  /** The segment reads that start at the end of this event-loop turn. */
-  private readonly wanted = new Map<string, Promise<Segment | undefined>>();
+  /** The reads that start at the end of this event-loop turn. */
+  private readonly wanted = new Map<string, Promise<unknown>>();
 
   /** `upgrade` gives the queue an archive, or rejects with `UPGRADE_REQUIRED`. */
   constructor(connection: QueueConnection, archive: Archive, upgrade: () => Promise<void>) {
@@ -97,14 +97,16 @@ export class JobLookup {
     const read = (view: HeadView | undefined): Listed => {
       return { jobs: view?.segments ?? [], hasMore: view?.hasMore === true };
     };
-    const view = await (state === "waiting"
-      ? this.completeView(request)
-      : this.connection.view(request));
-    if (!hasArchive(view) || state === "active") return read(view);
+    const readHead = () =>
+      this.share(JSON.stringify(request), () =>
+        state === "waiting" ? this.completeView(request) : this.connection.view(request),
+      );
+    const view = await readHead();
+    if (!hasArchive(view) || state === "active") return copyValue(read(view));
     const sources = [read(view), await this.listArchived(state, after, limit)];
     // A job that was loaded between the two reads was in neither.
     const { version } = (await this.connection.view({ view: "archive" })) ?? view;
-    if (version !== view.version) sources.push(read(await this.connection.view(request)));
+    if (version !== view.version) sources.push(read(await readHead()));
     return copyValue(merge(sources, limit));
   }
 
@@ -142,21 +144,23 @@ export class JobLookup {
     return { jobs, hasMore: false };
   }
 
-  /**
-   * Reads segments once for all callers of an event-loop turn, which must not modify them. A segment
-   * holds up to 200 jobs, and a page or a status usually needs only its first.
-   */
+  /** A segment holds up to 200 jobs, and a page or a status usually needs only its first. */
   private readShared(keys: readonly SegmentKey[]): Promise<(Segment | undefined)[]> {
-    const read = async (name: string, key: SegmentKey) => {
+    return Promise.all(
+      keys.map((key) => this.share(key.join(), async () => (await this.archive.read([key]))[0])),
+    );
+  }
+
+  /**
+   * Reads once for all callers of an event-loop turn, which must not modify the result. For reads
+   * that take milliseconds, such as the views that walk all jobs in the head.
+   */
+  private share<Result>(name: string, read: () => Promise<Result>): Promise<Result> {
+    return this.wanted.getOrInsertComputed(name, async () => {
       await scheduler.turnEnd();
       this.wanted.delete(name);
-      return (await this.archive.read([key]))[0];
-    };
-    const reads = keys.map((key) => {
-      const name = key.join();
-      return this.wanted.getOrInsertComputed(name, () => read(name, key));
-    });
-    return Promise.all(reads);
+      return read();
+    }) as Promise<Result>;
   }
 
   /** Counts the archived jobs that are due. */
@@ -169,7 +173,7 @@ export class JobLookup {
 
   /** Returns how long the oldest runnable job has waited, or `null` if that is unknown. */
   async oldestAge(): Promise<number | null> {
-    const view = await this.connection.view({ view: "oldest" });
+    const view = await this.share("oldest", () => this.connection.view({ view: "oldest" }));
     if (!view) return null;
     const keys: SegmentKey[] = [];
     for (let rank = 0; view.hasArchivedWaiting && keys.length < PRIORITIES_MAX;) {
