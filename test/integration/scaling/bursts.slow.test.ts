@@ -34,7 +34,8 @@ beforeAll(async () => {
   observeEngines();
   cluster = await createTestCluster({
     nodes: 1,
-    options: { durability: "buffered", logger: null },
+    // A split would make calls send their data again.
+    options: { statsCollectionInterval: 3_600_000 },
   });
   client = await connect({ seeds: cluster.nodes.map(({ address }) => address), logger: null });
   parts.member = await openAll(cluster.nodes[0]!.kv);
@@ -77,15 +78,11 @@ describe("a client's burst of 30 MB", () => {
   };
 
   test.each(Object.entries(calls))("%s", async (_name, [call, moves]) => {
-    // A split or a stall of the machine only adds work, so the least of a few measurements counts.
-    let least = Number.POSITIVE_INFINITY;
-    for (let round = 0; round < 3 && least > 1.5 * moves; round++) {
-      const before = bytesMoved();
-      await Promise.all(times(CALLS, (at) => call(parts.client, at)));
-      least = Math.min(least, (bytesMoved() - before) / (CALLS * WHOLE.length));
-    }
-    expect(least).toBeGreaterThan(0.5);
-    expect(least).toBeLessThanOrEqual(1.5 * moves);
+    const before = bytesMoved();
+    await Promise.all(times(CALLS, (at) => call(parts.client, at)));
+    const moved = (bytesMoved() - before) / (CALLS * WHOLE.length);
+    expect(moved).toBeGreaterThan(0.5);
+    expect(moved).toBeLessThanOrEqual(1.5 * moves);
   });
 });
 

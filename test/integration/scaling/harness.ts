@@ -6,7 +6,7 @@
  * `RAFT_KV_TEST_WORK=1` prints every measurement.
  */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { connect, type RaftKVClient, RaftKVError, type RaftKVNode } from "../../../ts/index.ts";
+import { connect, type RaftKVClient, type RaftKVNode } from "../../../ts/index.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { combine, observeEngines, type Work, workSoFar } from "./work.ts";
 
@@ -29,8 +29,14 @@ const SLACK: Work = {
   retries: 2,
   objectsDecoded: 20,
 };
-/** Background tasks and elections only add work, so the least of a few measurements counts. */
-const MEASUREMENTS_MAX = 3;
+/**
+ * One background task, such as archiving a queue's jobs, outweighs the work of a few calls. Cases
+ * with few callers therefore always take this many samples, and the least counts.
+ */
+const SAMPLES_OF_FEW = 3;
+const FEW_CALLERS_MAX = 20;
+/** Keeps elections and comparisons of replicas, whose work is no call's, out of the measurements. */
+const UNDISTURBED = { electionTimeout: 5_000, replicaCheckInterval: 3_600_000 };
 
 /** One call of an operation. */
 export interface Call {
@@ -80,7 +86,7 @@ let lastId = 0;
 export function useCluster(): void {
   beforeAll(async () => {
     observeEngines();
-    cluster = await createTestCluster({ options: { durability: "buffered", logger: null } });
+    cluster = await createTestCluster({ options: UNDISTURBED, timeout: 60_000 });
     client = await connect({ seeds: cluster.nodes.map(({ address }) => address), logger: null });
   });
   afterAll(async () => {
@@ -116,19 +122,6 @@ async function measure<Subject>(
   return combine(await workSoFar(cluster.nodes), before, (a, b) => (a - b) / calls.length);
 }
 
-/** A stall of the machine can fail calls. An operation that fails every measurement fails its test. */
-async function despiteStalls(measurement: () => Promise<Work>): Promise<Work> {
-  for (let count = 1; ; count++) {
-    try {
-      return await measurement();
-    } catch (error) {
-      const isSlow = error instanceof RaftKVError && ["TIMEOUT", "OVERLOADED"].includes(error.code);
-      if (!isSlow || count === MEASUREMENTS_MAX) throw error;
-      console.warn(`measuring again after: ${error.message}`);
-    }
-  }
-}
-
 /** Describes each kind of work that grew too much. */
 function growthOf(baseline: Work, work: Work, slack: Work): string[] {
   return (Object.keys(work) as (keyof Work)[])
@@ -150,9 +143,8 @@ async function findGrowth(slack: Work, workOf: (one: Case) => Promise<Work>): Pr
   const found: string[] = [];
   for (const one of CASES) {
     let work = await workOf(one);
-    for (let n = 1; n < MEASUREMENTS_MAX && growthOf(baseline, work, slack).length > 0; n++) {
-      work = combine(work, await workOf(one), Math.min);
-    }
+    const samples = one.callers <= FEW_CALLERS_MAX ? SAMPLES_OF_FEW : 1;
+    for (let n = 1; n < samples; n++) work = combine(work, await workOf(one), Math.min);
     const where = `${one.origin}, ${one.callers} callers, ${one.size} items`;
     found.push(...growthOf(baseline, work, slack).map((growth) => `${where}: ${growth}`));
   }
@@ -179,9 +171,7 @@ export function scales<Subject>(title: string, suite: Suite<Subject>): void {
       for (const keys of suite.isOneKey ? ["many keys"] : ["one key", "many keys"]) {
         const growth = await findGrowth(slack, async ({ origin, size, callers }) => {
           const subject = subjects.get(`${origin} ${size}`)!;
-          const work = await despiteStalls(() =>
-            measure(subject, operation, callers, keys === "one key"),
-          );
+          const work = await measure(subject, operation, callers, keys === "one key");
           if (process.env.RAFT_KV_TEST_WORK) {
             console.log(title, name, keys, origin, callers, size, JSON.stringify(work));
           }

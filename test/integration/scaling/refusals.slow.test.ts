@@ -7,7 +7,6 @@ import { afterEach, beforeAll, expect, test, vi } from "vitest";
 import { BatchCommit } from "../../../ts/calls/transactions/batch-commit.ts";
 import { Coordinator } from "../../../ts/calls/transactions/coordinator.ts";
 import { openStore, type ValuePerKey } from "../../../ts/index.ts";
-import { sleep } from "../node/support/waiting.ts";
 import { allKvs, type Kv, useCluster } from "./harness.ts";
 
 useCluster();
@@ -16,8 +15,6 @@ afterEach(() => void vi.restoreAllMocks());
 const CALLERS = 60;
 const WAVES = 3;
 const PATIENT = { timeout: 60_000 };
-/** Elections and stalls only add work, so one of a few measurements must meet the bounds. */
-const MEASUREMENTS_MAX = 6;
 
 /** What transactions cost beyond one attempt each, in which each command runs once. */
 interface Excess {
@@ -118,14 +115,8 @@ async function expectAtMost(
   work: (name: string) => Promise<unknown>,
 ): Promise<void> {
   const bounds = { ...NONE, ...allowed };
-  let beyond: unknown[] = [];
-  for (let count = 0; count < MEASUREMENTS_MAX; count++) {
-    const excess = await excessOf(() => work(`round ${++lastRound}`));
-    beyond = Object.entries(excess).filter(([kind, it]) => it > bounds[kind as keyof Excess]);
-    if (beyond.length === 0) break;
-    // One spell of elections must not spoil every measurement.
-    await sleep(500 * (count + 1));
-  }
+  const excess = await excessOf(() => work(`round ${++lastRound}`));
+  const beyond = Object.entries(excess).filter(([kind, it]) => it > bounds[kind as keyof Excess]);
   expect(beyond).toEqual([]);
 }
 

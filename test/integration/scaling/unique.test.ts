@@ -9,8 +9,6 @@ useCluster();
 const CALLERS = 400;
 /** A transaction that leaves its batch takes at least one entry. A whole batch takes a few. */
 const ENTRIES_MAX = CALLERS / 2;
-/** Background tasks and elections only add work, so the least of a few measurements counts. */
-const MEASUREMENTS_MAX = 3;
 
 test.each([
   { shards: 1, origin: "member" },
@@ -23,23 +21,19 @@ test.each([
     indexes: { email: { fields: ["email"], unique: true } },
   });
   await store.set("owner", { email: "taken" });
-  let entries = Infinity;
-  for (let tenant = 0; tenant < MEASUREMENTS_MAX && entries > ENTRIES_MAX; tenant++) {
-    const before = await workSoFar([]);
-    // Of every ten callers, the first wants a stored term, and the last that of its predecessor.
-    const calls = Array.from({ length: CALLERS }, (_, at) => {
-      const email = at % 10 === 0 ? "taken" : `${tenant}-${at % 10 === 9 ? at - 1 : at}`;
-      const operation = store.atomic().set([tenant, at], { email }).increment([tenant, "users"]);
-      return operation.commit({ timeout: 60_000 }).then(
-        () => "done",
-        ({ code }: RaftKVError) => code,
-      );
-    });
-    expect(await Promise.all(calls)).toEqual(
-      calls.map((_, at) => ([0, 9].includes(at % 10) ? "UNIQUE_VIOLATION" : "done")),
+  const before = await workSoFar([]);
+  // Of every ten callers, the first wants a stored term, and the last that of its predecessor.
+  const calls = Array.from({ length: CALLERS }, (_, at) => {
+    const email = at % 10 === 0 ? "taken" : `user-${at % 10 === 9 ? at - 1 : at}`;
+    const operation = store.atomic().set(at, { email }).increment("users");
+    return operation.commit({ timeout: 60_000 }).then(
+      () => "done",
+      ({ code }: RaftKVError) => code,
     );
-    entries = Math.min(entries, (await workSoFar([])).entries - before.entries);
-    expect(await store.get([tenant, "users"])).toBe(CALLERS * 0.8);
-  }
-  expect(entries).toBeLessThanOrEqual(ENTRIES_MAX);
+  });
+  expect(await Promise.all(calls)).toEqual(
+    calls.map((_, at) => ([0, 9].includes(at % 10) ? "UNIQUE_VIOLATION" : "done")),
+  );
+  expect((await workSoFar([])).entries - before.entries).toBeLessThanOrEqual(ENTRIES_MAX);
+  expect(await store.get("users")).toBe(CALLERS * 0.8);
 });
