@@ -1,11 +1,11 @@
 /** Size limits apply to each call, not to the batch that contains it. */
 import { expect, it } from "vitest";
 import { ANSWER_BYTES_MAX, MUTATION_BYTES_MAX } from "../../../../ts/base/limits.ts";
-import type { LeaderHook, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
+import type { LeaderHook, RaftKVFunctions, RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
+import { newClient } from "../../../integration/clients/members.ts";
 import { startCluster } from "../../../integration/node/support/cluster.ts";
 import { expectCode } from "../../../integration/node/support/errors.ts";
 import { openNode } from "../../../integration/node/support/nodes.ts";
-import { eventually } from "../../../integration/node/support/waiting.ts";
 
 const KIB = 1024;
 const PATIENT = { timeout: 20_000 };
@@ -34,7 +34,7 @@ const counts: ValuePerKey<Count, number, Sizes, Count, number, Count> = {
 };
 
 function openCounts(
-  { kv }: RaftKVNode,
+  { kv }: { kv: RaftKVFunctions },
   hook: LeaderHook<Count, number, Sizes, Count, number, Count> | null = null,
 ) {
   return kv.openKeyspace("counts", counts, hook, { maxShards: 1 });
@@ -101,18 +101,12 @@ it("a bulk command skips a key whose new value is too large", async () => {
 });
 
 it("remote calls succeed even if their combined results exceed the message limit", async () => {
-  const { nodes } = await startCluster(2, { electionTimeout: 10_000 });
-  const [leader, caller] = nodes as [RaftKVNode, RaftKVNode];
-  await Promise.all(nodes.map(({ kv }) => kv.init()));
+  // A new leader would run the commands in flight again, so there is only one member.
+  const { nodes, addresses } = await startCluster(1);
+  const [leader] = nodes as [RaftKVNode];
+  await leader.kv.init();
   await openCounts(leader);
-  const keyspace = await openCounts(caller);
-  const name = await leader.fleet.nodeName();
-  await eventually("the leader", () =>
-    leader.fleet.admin.transferLeader("counts_0", name).then(
-      () => true,
-      () => false,
-    ),
-  );
+  const keyspace = await openCounts(await newClient(addresses));
   const once = { ...PATIENT, retry: 0 };
   runs = 0;
   const commanded = atOnce(250, (at) => keyspace.command(at % 2, { give: 300 * KIB }, once));
