@@ -7,10 +7,9 @@ import { LAYERS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
 import { openStore, type RaftKVNode, type ValuePerKey } from "../../../../ts/index.ts";
 import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
 import { range } from "../../node/listing/support.ts";
-import { coreOf } from "../../node/support/internals.ts";
+import { waitForEvictedKeys } from "../../node/support/internals.ts";
 import { openNode, scratchDirectory } from "../../node/support/nodes.ts";
 import { pick, seeded } from "../../node/support/random.ts";
-import { eventually } from "../../node/support/waiting.ts";
 import {
   addCheckedPoint,
   addPoint,
@@ -159,7 +158,7 @@ it("stays incremental while keys are evicted to disk", async () => {
     await Promise.all(
       range(from, from + 10).map((at) => store.set([at], "y".repeat(100_000), { timeout: 60_000 })),
     );
-  await eventually("eviction", () => coreOf(node).engine.statistics().shardBytes < memory);
+  await waitForEvictedKeys(node, "store_0", 100);
   await store.deleteMany([...range(50, 100), [0]]);
   await store.set(100, "changed");
   const { layers = [] } =

@@ -5,11 +5,10 @@ import { defineModel, type Key, openStore, type StoreSnapshot } from "../../../.
 import { SNAPSHOTS_MAX } from "../../../../ts/node/keyspaces/snapshots.ts";
 import { FOUR_SHARDS, range } from "../listing/support.ts";
 import { expectCode } from "../support/errors.ts";
-import { coreOf } from "../support/internals.ts";
+import { coreOf, waitForEvictedKeys } from "../support/internals.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { collect, eventually, sleep, waitForShards } from "../support/waiting.ts";
 
-const MIB = 2 ** 20;
 const ONE_SHARD = { maxShards: 1 };
 
 const User = defineModel({
@@ -153,7 +152,7 @@ it("reads evicted keys and large values that have since been deleted", async () 
       { timeout: 60_000 },
     );
   await fill(keys);
-  await eventually("eviction", () => coreOf(node).engine.statistics().shardBytes <= 8 * MIB);
+  await waitForEvictedKeys(node, "store_0", keys.length / 4);
   await store.snapshot(async (view) => {
     await store.clear();
     // This teaches the live index to skip the deleted keys.

@@ -72,3 +72,20 @@ export async function expectEqualReplicas(
   const sums = nodes.map((node) => checksumOf(replicaOf(node, group)));
   expect(new Set(sums).size).toBe(1);
 }
+
+/**
+ * Waits until a node with a single shard has evicted `count` of its keys to disk. Keys are evicted
+ * by ranges of hashes, so their share equals that of the bytes.
+ */
+export async function waitForEvictedKeys(
+  node: RaftKVNode,
+  shard: string,
+  count: number,
+): Promise<void> {
+  const core = coreOf(node);
+  const evicted = () => {
+    const { keys = 0, bytes = 1 } = core.engine.shardInfo(core.group(shard)?.id ?? -1) ?? {};
+    return keys * (1 - core.engine.statistics().shardBytes / bytes);
+  };
+  await eventually(`${count} evicted keys of ${shard}`, () => evicted() >= count);
+}
