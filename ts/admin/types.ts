@@ -139,6 +139,12 @@ export interface RestorePointsView {
     readonly keys: number;
     readonly uploadedBytes: number;
     readonly durationMs: number;
+    /** The first 20 keyspaces that it could not read, with the time of the last point that has each. */
+    readonly omitted?: readonly {
+      readonly name: string;
+      readonly reason: string;
+      readonly lastTime?: string;
+    }[];
   } | null;
   /** The failed attempts since the last point. */
   readonly failures: number;

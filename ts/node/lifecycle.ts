@@ -653,6 +653,8 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   private async shutDown(active: Active, last?: () => Promise<void>): Promise<void> {
     this.dashboard.stop();
     try {
+      const lastPoint = active.core.restorePoints?.finish();
+      if (lastPoint !== undefined) await lastPoint;
       await this.stop(active, last);
     } finally {
       await active.server?.close();

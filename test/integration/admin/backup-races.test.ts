@@ -117,7 +117,7 @@ describe.each(["the API", "the admin server"])("through %s", (way) => {
 
   it("a backup fails if its keyspace is removed and registered again", async () => {
     const { node, directory, backup } = await twoShards();
-    using _ = replaceBeforeSecond(node, ClusterSource.prototype, "open");
+    using _ = replaceBeforeSecond(node, ClusterSource.prototype, "next");
     const { message } = await expectCode(backup, "NO_SUCH_KEYSPACE");
     expect(message).toContain("kv was removed during the backup");
     expect(readdirSync(dirname(directory))).toEqual([]);

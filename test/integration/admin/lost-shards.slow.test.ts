@@ -116,8 +116,8 @@ it("a shard is never skipped by mistake", async () => {
   const [empty, cut, rest] = [backupPath(), backupPath(), backupPath()];
   await admin.backup(empty);
   await opened(node);
-  await admin.backup(cut);
-  rmSync(join(cut, "1-kv.entries"));
+  const { keyspaces } = await admin.backup(cut);
+  rmSync(join(cut, keyspaces[0]?.file as string));
   const backup = (options: object) => () => admin.backup(rest, options as BackupOptions);
   await expect(backup({ lost: ["kv0"] })()).rejects.toThrow("Did you mean kv_0?");
   await expectCode(backup({ lost: ["kv_0"], keyspaces: [] }), "NO_SUCH_SHARD");

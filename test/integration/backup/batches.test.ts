@@ -75,15 +75,6 @@ test("does not probe with two chunks if that could time out", async () => {
   expect(asked).toHaveLength(PIECES);
 });
 
-test("an interrupted range leaves neither written nor buffered frames", async () => {
-  let breaks = 1;
-  const asked = await batchSizes((_pieces, left) => {
-    if (left === 10 && breaks-- > 0) throw new RaftKVError("NO_LEADER", "the leader is gone");
-    return 1;
-  });
-  expect(asked).toEqual([1, 2, 4, 8, 8, 1, 2, 4, 8, 8, 8, 2]);
-});
-
 test("a signal aborts a backup even in its last batch", async () => {
   const caller = new AbortController();
   const line = (_pieces: number, left: number) => {
@@ -100,7 +91,7 @@ test("files are written and read in batches", async () => {
   using read = vi.spyOn(Object.getPrototypeOf(handle), "read");
   await batchSizes(() => 1);
   // The last of each is for the manifest.
-  expect([write.mock.calls.length, read.mock.calls.length]).toEqual([7, 6]);
+  expect([write.mock.calls.length, read.mock.calls.length]).toEqual([6, 6]);
 });
 
 test("bounded batches return the same chunks as single reads", async () => {

@@ -260,3 +260,13 @@ test("the CLI lists the points through the cluster and offline, and verifies one
   const verified = raftKv(["backup", "--status", backup.to, "--time", time, "--json"]);
   expect(await json(verified)).toMatchObject({ keys: 1 });
 });
+
+test("a script that closes at once leaves a point, also beside those of another cluster", async () => {
+  const backup = { ...destination(), every: "1h" };
+  for (const owner of ["Ada", "Grace"]) {
+    const store = await openStore({ dataDir: ":memory:", logger: null, backup });
+    await store.set("owner", owner);
+    await store.close();
+  }
+  expect(await RaftFleet.admin.restorePoints(backup.to)).toMatchObject([{ keys: 1 }, { keys: 1 }]);
+});

@@ -5,7 +5,6 @@ import { describe, expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { expirePoints } from "../../../ts/admin/backup-file/points/expire.ts";
-import { writePoint } from "../../../ts/admin/backup-file/points/write.ts";
 import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
 import { IdRestore } from "../../../ts/admin/backup-file/restore-ids.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
@@ -14,11 +13,11 @@ import { openStore, type RestoreOptions } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { remoteOf } from "../admin/support/requests.ts";
 import { range } from "../node/listing/support.ts";
-import { lifecycleOf } from "../node/support/internals.ts";
 import { adderModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { sumModule } from "../node/support/placement.ts";
 import { sleep } from "../node/support/waiting.ts";
+import { addPoint } from "./points/support.ts";
 
 type Form = "command" | "atomic" | "transaction";
 
@@ -184,7 +183,7 @@ it("carries IDs and groups through a series of restore points", async () => {
   await node.fleet.addConsensusGroup("numbers", 1, { module: sumModule });
   const location = scratchDirectory();
   const storage = await openStorage(location);
-  const point = () => writePoint(new ClusterSource(lifecycleOf(node).adminPorts()), storage);
+  const point = () => addPoint(node, storage);
   const step = async (id: string) => {
     await feed("a", id);
     await node.fleet.command("numbers", "add", { id });
@@ -203,7 +202,7 @@ it("carries IDs and groups through a series of restore points", async () => {
   await restore(location, { exact: true, time: first.time });
   await step("third");
   const { clusterId } = await point();
-  await expirePoints(storage, { clusterId, keepMs: 1, now: Date.now() + 1_000 });
+  await expirePoints(storage, { series: clusterId, keepMs: 1, now: Date.now() + 1_000 });
   await storage.close();
 
   const to = await openLedger("command");

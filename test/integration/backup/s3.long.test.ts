@@ -7,7 +7,7 @@ import { ListMultipartUploadsCommand } from "@aws-sdk/client-s3";
 import { describe, expect, test } from "vitest";
 import { verifyBackup } from "../../../ts/admin/backup-file/open.ts";
 import type { BackupSource } from "../../../ts/admin/backup-file/ports.ts";
-import { BACKUP_ATTEMPTS, saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
 import { connectS3 } from "../../../ts/admin/backup-file/storage/s3-client.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import { HASH_END } from "../../../ts/base/limits.ts";
@@ -202,17 +202,12 @@ test("the files of a killed backup do not block the next", async () => {
   expect(await namesIn(storage)).toContain(keyspaces[0]!.file);
 });
 
-test("an interrupted scan restarts the upload, but not forever", async () => {
+test("a failed scan cancels the upload", async () => {
   const { location, leftovers } = await newLocation();
-  const interrupt = () => Promise.reject(new RaftKVError("NO_LEADER", "the leader is gone"));
-  let interruptions = 0;
-  const hopeless = source(8, (read) => read % 7 === 0 && ++interruptions && interrupt());
-  await expectCode(() => saveBackup(hopeless, location), "NO_LEADER");
-  expect([interruptions, await leftovers()]).toEqual([BACKUP_ATTEMPTS, []]);
-  const once = source(MULTIPART_MIB, (read) => read === MULTIPART_MIB - 1 && interrupt());
-  const { keyspaces } = await saveBackup(once, location);
-  expect(await verifyBackup(location)).toMatchObject({ keys: MULTIPART_MIB });
-  expect(await leftovers()).toEqual([keyspaces[0]!.file, "backup.json"]);
+  const fail = () => Promise.reject(new RaftKVError("DATA_CLONE", "too large"));
+  const failing = source(MULTIPART_MIB, (read) => read === MULTIPART_MIB - 1 && fail());
+  await expectCode(() => saveBackup(failing, location), "DATA_CLONE");
+  expect(await leftovers()).toEqual([]);
 });
 
 test("reading waits for a slow consumer, one range ahead", async () => {

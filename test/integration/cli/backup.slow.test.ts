@@ -38,7 +38,7 @@ test("a backup is written, checked, and restored elsewhere", async () => {
   await fleet.admin.split("kv_0");
   const written = await from.run("backup", directory);
   expect([written.code, written.errors]).toEqual([0, ""]);
-  expect(written.output).toMatch(/^kv +501 +\d +[\d.]+ MiB +1-kv.entries$/m);
+  expect(written.output).toMatch(/^kv +501 +\d +[\d.]+ MiB +1-kv\.\w+\.entries$/m);
   expect(written.output).toContain(`${directory} is written: 501 keys`);
   const again = await from.run("backup", directory);
   expect([again.code, again.errors]).toEqual([1, expect.stringContaining("is not empty")]);
@@ -89,7 +89,7 @@ test("a backup is written, checked, and restored elsewhere", async () => {
   await expect(to.node.fleet.admin.restore(directory, { onProgress })).rejects.toThrow();
   expect((await to.run("abandon-restore", "--yes")).output).toBe("resumed kv\n");
 
-  const file = join(directory, "1-kv.entries");
+  const file = join(directory, readdirSync(directory).sort()[0] as string);
   truncateSync(file, readFileSync(file).length - 1);
   const cut = await raftKv(["backup", "--status", directory, "--json"], nowhere);
   expect([cut.code, cut.output]).toEqual([1, ""]);

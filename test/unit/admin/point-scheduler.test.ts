@@ -1,6 +1,8 @@
 /** Who writes restore points and when, in virtual time, and what the status says about it. */
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PointScheduler } from "../../../ts/admin/backup/point-scheduler.ts";
+import type { RestorePoint } from "../../../ts/admin/backup-file/points/catalog.ts";
+import type { Omission } from "../../../ts/admin/backup-file/types.ts";
 import {
   type RestorePointFacts,
   restorePointFindings,
@@ -28,7 +30,8 @@ class Cluster {
   record: RestorePointsRecord | undefined;
   isRestoring = false;
   hasData = true;
-  hasOtherState = false;
+  incident: string | undefined;
+  omitted: Omission[] = [];
   hasPointsOfOthers = false;
   writeMs = 100;
   /** The writer of each committed point. */
@@ -64,10 +67,11 @@ class Cluster {
         isRestoring: () => this.isRestoring,
         syncDirectory: async () => undefined,
         hasKeys: () => this.hasData,
-        hasOtherState: async () => this.hasOtherState,
+        hasData: async () => this.hasData,
         hasPointsOfOthers: async () => this.hasPointsOfOthers,
-        hasPointSince: async () => !this.blind.has(node),
-        write: (signal, beforeCommit) => this.write(node, signal, beforeCommit),
+        isOnlyWriter: () => this.members.size === 1,
+        hasPoint: async () => !this.blind.has(node),
+        write: ({ signal, beforeCommit }) => this.write(node, signal, () => beforeCommit(["a"])),
         expire: async () => void this.expiries++,
         warn: ({ message }) => this.warnings.push(message),
         info: () => undefined,
@@ -75,6 +79,7 @@ class Cluster {
       SETTINGS,
     );
     this.members.set(node, scheduler);
+    onTestFinished(() => void scheduler.close());
   }
 
   async stop(node: number): Promise<void> {
@@ -109,7 +114,8 @@ class Cluster {
       signal.throwIfAborted();
       if (this.failing.has(node)) throw new RaftKVError("BACKUP_FAILED", "the bucket is full");
       await beforeCommit();
-      return { id: `${this.points.push(node)}`, time, keys: 1, uploadedBytes: 1 };
+      const point = { id: `${this.points.push(node)}`, time, keys: 1, uploadedBytes: 1 };
+      return { point: point as RestorePoint, omitted: this.omitted, incident: this.incident };
     } finally {
       this.writing--;
     }
@@ -288,4 +294,50 @@ test("the status names missing, different and unknown options", async () => {
   expect(cluster.findings({ reports }).warnings).toEqual([
     expect.stringContaining("for 3 d on node-1; /points every 1 min for 1 h on node-2"),
   ]);
+});
+
+test("a keyspace that points leave out is logged once, and becomes a problem", async () => {
+  const cluster = new Cluster(1);
+  cluster.omitted = [{ name: "carts", reason: "lost", lastTime: new Date().toISOString() }];
+  const text = expect.stringContaining("restore points leave out carts: lost");
+  await pass(3 * MINUTE);
+  expect(cluster.findings()).toMatchObject({ problems: [], warnings: [text] });
+  await pass(5 * MINUTE);
+  expect([cluster.findings().problems, cluster.warnings]).toEqual([[text], [text]]);
+  cluster.omitted = [];
+  await pass(2 * MINUTE);
+  expect(cluster.findings()).toMatchObject({ problems: [], warnings: [] });
+});
+
+test("a lost history is a problem for an hour, and then a warning for the retention period", async () => {
+  const cluster = new Cluster(1);
+  cluster.incident = "the points are gone";
+  await pass(10_000);
+  cluster.incident = undefined;
+  await pass(5 * MINUTE);
+  const text = expect.stringContaining("the points are gone");
+  expect([cluster.findings().problems, cluster.warnings]).toEqual([[text], [text]]);
+  expect(cluster.findings({ now: Date.now() + HOUR }).warnings).toEqual([text]);
+  expect(cluster.findings({ now: Date.now() + SETTINGS.keep }).warnings).toEqual([]);
+  expect(cluster.record?.expiry).toMatchObject({ attempts: ["a"] });
+});
+
+test("a script writes an overdue point before it ends, and waits for no stalled one", async () => {
+  const cluster = new Cluster();
+  const runScript = async () => {
+    cluster.start(1);
+    const scheduler = cluster.members.get(1);
+    const begunAt = Date.now();
+    const ended = Promise.resolve(scheduler?.finish()).then(async () => {
+      await scheduler?.close();
+      return Date.now() - begunAt;
+    });
+    await pass(40_000);
+    return ended;
+  };
+  for (let run = 0; run < 4; run++) await runScript();
+  expect([cluster.points, cluster.warnings]).toEqual([[1, 1], []]);
+  cluster.writeMs = HOUR;
+  expect(await runScript()).toBeLessThan(11_000);
+  expect(cluster.warnings).toEqual([expect.stringContaining("made no progress")]);
 });

@@ -13,8 +13,8 @@
 import { createHash } from "node:crypto";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { ARGUMENT_BYTES_MAX, BACKUP_PIECE_BYTES, WRITER_BYTES_MAX } from "../../base/limits.ts";
-import type { ChunkBatch } from "./ports.ts";
-import type { BackupView } from "./types.ts";
+import type { ChunkBatch, EntryChunk } from "./ports.ts";
+import type { BackupKeyspace, BackupRange } from "./types.ts";
 
 /** The version of the frames, and of manifests that 0.4.0 can restore. */
 export const FORMAT_VERSION = 1;
@@ -55,6 +55,21 @@ export interface Trailer {
   readonly keys: number;
 }
 
+/** A hash range and its entries. */
+export interface RangeContent {
+  readonly range: Omit<BackupRange, "keys">;
+  readonly chunks: AsyncIterable<EntryChunk>;
+}
+
+/** A file of entries. `file` is its name within the writer's folder. */
+export type WrittenFile = Pick<BackupKeyspace, "file" | "bytes" | "sha256" | "keys" | "ranges">;
+
+/** Writes files of entries. */
+export interface FileWriter {
+  /** Streams ranges that cover the hash space into a new file, whose header names `keyspace`. */
+  write(keyspace: string, content: readonly RangeContent[]): Promise<WrittenFile>;
+}
+
 /** Encodes a frame whose payload is the concatenation of `parts`. */
 export function encodeFrame(number: number, kind: number, parts: readonly Uint8Array[]): Buffer {
   const frame = Buffer.concat([new Uint8Array(FRAME_HEADER_BYTES), ...parts]);
@@ -72,9 +87,9 @@ export function frameChecksum(number: number, frame: Buffer): Buffer {
   return hash.update(frame.subarray(FRAME_HEADER_BYTES)).digest().subarray(0, 8);
 }
 
-/** Serializes the manifest with its checksum. */
-export function serializeManifest(view: BackupView): string {
-  return `${JSON.stringify({ ...view, sha256: manifestChecksum(view) }, null, 2)}\n`;
+/** Serializes a manifest with its checksum. */
+export function serializeManifest(manifest: object, indent?: number): string {
+  return `${JSON.stringify({ ...manifest, sha256: manifestChecksum(manifest) }, null, indent)}\n`;
 }
 
 /** The checksum covers the manifest's content, not its whitespace or encoding. */
@@ -86,6 +101,11 @@ export function manifestChecksum(view: object): string {
 export function backupDamaged(file: string, what: string): RaftKVError {
   const message = `the backup is damaged: ${file} ${what}. Use another backup`;
   return new RaftKVError("BACKUP_DAMAGED", message, { outcome: "not applied" });
+}
+
+/** A `catch` handler that turns a missing or damaged object into `undefined`. */
+export function ignoreDamage(error: unknown): undefined {
+  if (!(error instanceof RaftKVError) || error.code !== "BACKUP_DAMAGED") throw error;
 }
 
 /** Wraps an I/O error as `BACKUP_FAILED`. */

@@ -7,12 +7,11 @@ import { RaftKVError } from "../../base/errors.ts";
 import { parseShardName } from "../../cluster/directory/state.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { hintFor, selectKeyspaces } from "./common.ts";
-import { HASH_VERSION } from "./format.ts";
+import { HASH_VERSION, type RangeContent } from "./format.ts";
 import type { OpenedBackup } from "./open.ts";
 import type { EntryChunk, NamedRange, SourceKeyspace } from "./ports.ts";
 import { filterRange } from "./range-filter.ts";
 import type { BackupKeyspace, BackupOptions } from "./types.ts";
-import type { KeyspaceWriter } from "./writer.ts";
 
 /** A shard that is not read. */
 export interface LostShard extends NamedRange {
@@ -45,20 +44,15 @@ export async function lostShards(
   );
 }
 
-/** Writes a lost shard's range, and returns the start of the next range. */
-export async function saveLost(
-  file: KeyspaceWriter,
-  shard: LostShard,
-  signal: AbortSignal | undefined,
-): Promise<number> {
+/** What stands in for a lost shard. */
+export function lostContent(shard: LostShard, signal: AbortSignal | undefined): RangeContent {
   const { name, start, end, earlier } = shard;
   const ranges = earlier?.saved.ranges.filter((range) => overlap(range, shard)) ?? [];
   const [at = new Date().toISOString()] = ranges.map((range) => range.at).sort();
-  await file.range(
-    { shard: name, start, end, index: 0, at, node: "", lost: true },
-    filterRange(shard, earlierChunks(shard, signal)),
-  );
-  return end;
+  return {
+    range: { shard: name, start, end, index: 0, at, node: "", lost: true },
+    chunks: filterRange(shard, earlierChunks(shard, signal)),
+  };
 }
 
 function find(keyspaces: readonly SourceKeyspace[], name: string): LostShard {

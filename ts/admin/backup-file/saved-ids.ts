@@ -5,6 +5,7 @@
  */
 import { HASH_END } from "../../base/limits.ts";
 import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
+import type { FileWriter } from "./format.ts";
 import { type IdQuery, type IdStore, idPages } from "./id-store.ts";
 import type { EntryChunk, Registration } from "./ports.ts";
 import type { BackupKeyspace, BackupRange, IdsFile } from "./types.ts";
@@ -24,9 +25,6 @@ export const ALL_IDS: Omit<BackupRange, "keys"> = {
 
 /** A saved range, and the position up to which earlier files have its IDs. */
 export type IdRange = Pick<BackupRange, "start" | "end" | "position"> & Pick<IdQuery, "after">;
-
-/** Writes a file whose header has this name, and describes it. */
-export type WriteIds = (name: string, chunks: AsyncIterable<EntryChunk>) => Promise<BackupKeyspace>;
 
 /** Whether a description comes from `idsFilesOf`. */
 export function isIdsFile({ name }: Pick<BackupKeyspace, "name">): boolean {
@@ -53,7 +51,7 @@ export async function saveIds(
   store: IdStore,
   keyspace: Registration,
   ranges: readonly IdRange[],
-  write: WriteIds,
+  writer: FileWriter,
 ): Promise<IdsFile[]> {
   const chunks = idChunks(store, keyspace, ranges);
   const first = await chunks.next();
@@ -62,7 +60,8 @@ export async function saveIds(
     yield first.value;
     yield* chunks;
   };
-  const { keys: count, file, bytes, sha256 } = await write(PREFIX + keyspace.name, all());
+  const content = [{ range: ALL_IDS, chunks: all() }];
+  const { keys: count, file, bytes, sha256 } = await writer.write(PREFIX + keyspace.name, content);
   return [{ count, file, bytes, sha256 }];
 }
 

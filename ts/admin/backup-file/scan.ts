@@ -1,10 +1,14 @@
 /** Reads a keyspace's current entries without a cut. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { type KeyIdentity, Reader } from "../../base/codec/index.ts";
+import { RaftKVError } from "../../base/errors.ts";
 import { BACKUP_OWNER_POLL_MS, HASH_END } from "../../base/limits.ts";
 import { type EntryImage, readEntry } from "../../shard/protocol/entry-codec.ts";
-import type { BackupSource, OpenedRange, Registration } from "./ports.ts";
-import { BACKUP_ATTEMPTS, fetchChunks, isRetryable } from "./save.ts";
+import { BatchSizer } from "./batch-sizer.ts";
+import type { BackupSource, EntryChunk, OpenedRange, Registration } from "./ports.ts";
+
+/** Attempts to read a range whose stream is interrupted. */
+const BACKUP_ATTEMPTS = 10;
 
 /** A part of a scan. */
 export interface ScannedEntries {
@@ -77,4 +81,33 @@ async function ownedEnd(
   const { keyspaces } = await source.describe();
   const { shards = [] } = keyspaces.find(({ name }) => name === keyspace.name) ?? {};
   return Math.min(end, shards.find((shard) => shard.start > start)?.start ?? end);
+}
+
+/** Reads an open scan to its end. */
+export async function* fetchChunks(
+  source: BackupSource,
+  { reading }: OpenedRange,
+  reportProgress: () => void,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<EntryChunk, void, undefined> {
+  const sizer = new BatchSizer();
+  signal?.throwIfAborted();
+  for (;;) {
+    const begun = performance.now();
+    const next = await source.next(reading, sizer.size);
+    if (next === null) return;
+    const chunks = [next, ...(next.further ?? [])];
+    sizer.record(chunks.length, Math.max(1, performance.now() - begun));
+    for (const chunk of chunks) {
+      yield chunk;
+      reportProgress();
+      signal?.throwIfAborted();
+    }
+    if (next.isLast) return;
+  }
+}
+
+/** Local disk errors would recur, so they are not retried. */
+function isRetryable(error: unknown): boolean {
+  return error instanceof RaftKVError && error.action === "retry" && error.code !== "BACKUP_FAILED";
 }

@@ -22,6 +22,10 @@ export interface Omission {
   /** The name that it would have among the backup's `keyspaces`. */
   readonly name: string;
   readonly reason: string;
+  /** The number of the last restore point that has it. That point does not expire meanwhile. */
+  readonly lastPoint?: number;
+  /** That point's time, in ISO 8601. */
+  readonly lastTime?: string;
 }
 
 /** What a restore did to the idempotency keys of commands and transactions. */
@@ -115,7 +119,7 @@ export interface BackupView {
   readonly isWhole?: true;
   /** Its keyspaces and consensus groups. */
   readonly keyspaces: readonly BackupKeyspace[];
-  /** The consensus groups that it lacks although they were not left out by name, if any. */
+  /** The keyspaces and consensus groups that it lacks although they were not left out by name, if any. */
   readonly omitted?: readonly Omission[];
 }
 

@@ -1,264 +1,156 @@
-/** Writes backup files. */
+/** Writes the files of a backup or restore point, and commits them with a manifest. */
 
-import { createHash, type Hash } from "node:crypto";
-import { parseLocation } from "../../base/backup-location.ts";
+import { createHash, randomBytes } from "node:crypto";
 import { encodeValue } from "../../base/codec/value.ts";
+import type { RaftKVError } from "../../base/errors.ts";
 import { BACKUP_BATCH_BYTES } from "../../base/limits.ts";
-import { VERSION } from "../../base/version.ts";
-import type { Destination, FileSink } from "./destination.ts";
-import { DirectoryDestination } from "./directory-destination.ts";
 import {
-  EXTENDED_FORMAT_VERSION,
   encodeFrame,
+  type FileWriter,
   FORMAT_VERSION,
   FRAME,
-  HASH_VERSION,
+  ignoreDamage,
+  manifestChecksum,
+  type RangeContent,
   serializeManifest,
+  type WrittenFile,
 } from "./format.ts";
-import { isSavedGroup } from "./group-names.ts";
-import type { IdStore } from "./id-store.ts";
-import { ObjectDestination } from "./object-destination.ts";
-import type { Registration } from "./ports.ts";
-import {
-  type ClusterDescription,
-  describeKeyspace,
-  type EntryChunk,
-  type KeyspaceDescription,
-} from "./ports.ts";
-import { ALL_IDS, saveIds, type WriteIds } from "./saved-ids.ts";
-import { openStorage } from "./storage/open.ts";
-import type { BackupKeyspace, BackupRange, BackupView } from "./types.ts";
+import { readDocument } from "./reader.ts";
+import type { BackupStorage } from "./storage/storage.ts";
+import type { BackupRange } from "./types.ts";
 
-/** Writes a backup atomically: it appears at its location only in `finish`. */
-export class BackupWriter {
-  private readonly destination: Destination;
-  private readonly startedAt = new Date().toISOString();
-  private readonly keyspaces: BackupKeyspace[] = [];
-  private current: KeyspaceWriter | undefined;
-  private files = 0;
+/** Time for removing a failed attempt, which must not delay the error for long. */
+const CLEANUP_MS_MAX = 5_000;
 
-  private constructor(destination: Destination) {
-    this.destination = destination;
+/** Names the `count`th file of an attempt. `keyspace` is the name in its header. */
+export type NameFile = (attempt: string, count: number, keyspace: string) => string;
+
+/**
+ * Files have a random part in their names, so writers that race never touch each other's. The manifest
+ * is written last, and only if there is none: nothing counts without it, and the first writer wins.
+ */
+export class BackupWriter implements FileWriter {
+  /** The random part of the current files' names. */
+  attempt = "";
+  /** Their total size. */
+  bytes = 0;
+  private readonly storage: BackupStorage;
+  private readonly folder: string;
+  private readonly nameFile: NameFile;
+  private readonly signal: AbortSignal | undefined;
+  /** The files that no manifest can refer to. */
+  private uncommitted: string[] = [];
+
+  constructor(storage: BackupStorage, folder: string, nameFile: NameFile, signal?: AbortSignal) {
+    this.storage = storage;
+    this.folder = folder;
+    this.nameFile = nameFile;
+    this.signal = signal;
   }
 
-  /** Begins a backup at a location that does not exist, or is empty. @throws `INVALID_ARGUMENT` */
-  static async create(location: string, signal?: AbortSignal): Promise<BackupWriter> {
-    return new BackupWriter(
-      parseLocation(location).kind === "directory"
-        ? await DirectoryDestination.open(location)
-        : await ObjectDestination.open(await openStorage(location), signal),
-    );
+  /** Begins an attempt, and removes the files of the one before. */
+  async begin(): Promise<void> {
+    await this.discard();
+    this.attempt = randomBytes(6).toString("hex");
+    this.bytes = 0;
   }
 
-  /** Begins the file of a keyspace. */
-  async begin(keyspace: KeyspaceDescription): Promise<KeyspaceWriter> {
-    // A group's name can be any text.
-    const stem = `${++this.files}-${keyspace.name.replace(/[^\w.-]+/g, "-")}`;
-    const { file, sink } = await this.destination.create(stem);
-    this.current = new KeyspaceWriter(sink, file, keyspace);
-    return this.current;
+  async write(keyspace: string, content: readonly RangeContent[]): Promise<WrittenFile> {
+    const file = this.nameFile(this.attempt, this.uncommitted.length + 1, keyspace);
+    this.uncommitted.push(this.folder + file);
+    const hash = createHash("sha256");
+    const ranges: BackupRange[] = [];
+    let bytes = 0;
+    let sourceError: unknown;
+    async function* batches(): AsyncGenerator<Buffer> {
+      const batch: Buffer[] = [];
+      let [frames, sent] = [0, 0];
+      try {
+        for await (const [kind, ...parts] of framesOf(keyspace, content, ranges)) {
+          const frame = encodeFrame(frames++, kind, parts);
+          hash.update(frame);
+          batch.push(frame);
+          bytes += frame.length;
+          if (bytes - sent < BACKUP_BATCH_BYTES && kind !== FRAME.end) continue;
+          sent = bytes;
+          yield Buffer.concat(batch.splice(0));
+        }
+      } catch (error) {
+        sourceError = error;
+        throw error;
+      }
+    }
+    await this.storage
+      .write(this.folder + file, batches(), { signal: this.signal })
+      // The storage would report the cluster's error as its own.
+      .catch((error: unknown) => Promise.reject(sourceError ?? error));
+    this.bytes += bytes;
+    return { file, bytes, sha256: hash.digest("hex"), keys: sumOf(ranges, "keys"), ranges };
   }
 
-  /** Finishes the current keyspace file, and saves the idempotency keys of its ranges. */
-  async end(keyspace: Registration, store: IdStore | undefined): Promise<void> {
-    const saved = await (this.current as KeyspaceWriter).finish();
-    const write: WriteIds = async (name, chunks) => {
-      const writer = await this.begin({ ...saved, name });
-      await writer.range(ALL_IDS, chunks);
-      return writer.finish();
-    };
-    const ids = store === undefined ? [] : await saveIds(store, keyspace, saved.ranges, write);
-    this.keyspaces.push(ids.length === 0 ? saved : { ...saved, ids });
-    this.current = undefined;
+  /**
+   * Writes the manifest. Returns false if another writer's is there. Unless an error's `outcome` is
+   * `"not applied"`, the manifest may exist, so its files are no longer discarded.
+   */
+  async commit(name: string, manifest: object, indent?: number): Promise<boolean> {
+    const { storage, folder, signal } = this;
+    signal?.throwIfAborted();
+    const files = this.uncommitted.splice(0);
+    const content = Buffer.from(serializeManifest(manifest, indent));
+    try {
+      if (await storage.write(folder + name, content, { signal, ifAbsent: true })) return true;
+    } catch (error) {
+      if ((error as RaftKVError).outcome === "not applied") this.uncommitted = files;
+      throw error;
+    }
+    // A request that a proxy has repeated finds its own manifest.
+    const found = await readDocument<object>(storage, folder + name, signal).catch(ignoreDamage);
+    if (found !== undefined && manifestChecksum(found) === manifestChecksum(manifest)) return true;
+    this.uncommitted = files;
+    return false;
   }
 
-  /** Removes the keyspace files written so far, so that the backup can start over. */
-  async reset(): Promise<void> {
-    await this.current?.close();
-    this.current = undefined;
-    this.keyspaces.length = this.files = 0;
-    await this.destination.clear();
+  /** Removes the uncommitted files as far as possible. Never fails. */
+  async discard(): Promise<void> {
+    if (this.uncommitted.length === 0) return;
+    const signal = AbortSignal.timeout(CLEANUP_MS_MAX);
+    await this.storage.remove(this.uncommitted.splice(0), { signal }).catch(() => undefined);
   }
+}
 
-  /** Writes the manifest, which makes the backup visible. */
-  async finish(
-    { clusterName, clusterId, omitted = [] }: ClusterDescription,
-    isWhole = false,
-  ): Promise<BackupView> {
-    const { keyspaces, startedAt } = this;
-    const isExtended = keyspaces.some(
-      ({ name, indexes, ids }) => isSavedGroup(name) || indexes || ids,
-    );
-    const view: BackupView = {
-      format: "raft-kv backup",
-      formatVersion: isExtended ? EXTENDED_FORMAT_VERSION : FORMAT_VERSION,
-      hashVersion: HASH_VERSION,
-      madeBy: VERSION,
-      clusterName,
-      clusterId,
-      startedAt,
-      finishedAt: new Date().toISOString(),
-      keys: keyspaces.reduce((sum, { keys }) => sum + keys, 0),
-      bytes: keyspaces
-        .flatMap((it) => [it, ...(it.ids ?? [])])
-        .reduce((sum, { bytes }) => sum + bytes, 0),
-      keyspaces,
-      ...(isWhole && { isWhole }),
-      ...(isWhole && omitted.length > 0 && { omitted }),
-    };
-    await this.destination.publish(Buffer.from(serializeManifest(view)));
-    return view;
+/** Yields the kind and payload of a file's frames, and adds each finished range to `written`. */
+async function* framesOf(
+  keyspace: string,
+  content: readonly RangeContent[],
+  written: BackupRange[],
+): AsyncGenerator<[kind: number, ...payload: Uint8Array[]]> {
+  yield [FRAME.head, encodeValue({ formatVersion: FORMAT_VERSION, keyspace })];
+  for (const { range, chunks } of content) {
+    const described = describeRange(range);
+    yield [FRAME.range, encodeValue(described)];
+    let keys = 0;
+    for await (const { count, entries } of chunks) {
+      const header = Buffer.alloc(4);
+      header.writeUInt32LE(count, 0);
+      yield [FRAME.entries, header, entries];
+      keys += count;
+    }
+    yield [FRAME.rangeEnd, encodeValue({ keys })];
+    written.push({ ...described, keys });
   }
-
-  /** Removes the backup unless it is finished, and frees all resources. */
-  async close(): Promise<void> {
-    await this.current?.close();
-    await this.destination.close();
-  }
+  yield [FRAME.end, encodeValue({ keys: sumOf(written, "keys") })];
 }
 
 /** Copies only the fields that are stored. */
 export function describeRange(range: Omit<BackupRange, "keys">): Omit<BackupRange, "keys"> {
   const { shard, start, end, index, at, node, lost, position } = range;
-  return {
-    shard,
-    start,
-    end,
-    index,
-    at,
-    node,
-    ...(lost && { lost }),
-    ...(position && { position }),
-  };
+  const optional = { ...(lost && { lost }), ...(position && { position }) };
+  return { shard, start, end, index, at, node, ...optional };
 }
 
-/** The file's state before a range, for rollback. */
-interface Savepoint {
-  readonly length: number;
-  readonly frames: number;
-  readonly keys: number;
-  readonly ranges: number;
-  readonly hash: Hash;
-}
-
-/** Writes the file of one keyspace. */
-export class KeyspaceWriter {
-  /** How often a failed range has made the file start over. */
-  restarts = 0;
-  private readonly sink: FileSink;
-  private readonly file: string;
-  private readonly keyspace: KeyspaceDescription;
-  private hash = createHash("sha256");
-  private length = 0;
-  /** Bytes written to the file. The rest of `length` is buffered in `unwritten`. */
-  private written = 0;
-  private unwritten: Buffer[] = [];
-  private frames = 0;
-  private keys = 0;
-  private ranges: BackupRange[] = [];
-
-  constructor(sink: FileSink, file: string, keyspace: KeyspaceDescription) {
-    this.sink = sink;
-    this.file = file;
-    this.keyspace = keyspace;
-    this.start();
-  }
-
-  /** How many keys it holds. */
-  get count(): number {
-    return this.keys;
-  }
-
-  /**
-   * Writes a range. On failure the file is rolled back, so the range can be retried. An upload
-   * cannot take bytes back, so it may have to start over, which increments `restarts`.
-   */
-  async range(range: Omit<BackupRange, "keys">, chunks: AsyncIterable<EntryChunk>): Promise<void> {
-    await this.write();
-    const savepoint = this.savepoint();
-    const about = describeRange(range);
-    try {
-      await this.value(FRAME.range, about);
-      for await (const { count, entries } of chunks) {
-        const counted = Buffer.alloc(4);
-        counted.writeUInt32LE(count, 0);
-        await this.frame(FRAME.entries, counted, entries);
-        this.keys += count;
-      }
-      const keys = this.keys - savepoint.keys;
-      await this.value(FRAME.rangeEnd, { keys });
-      this.ranges.push({ ...about, keys });
-    } catch (error) {
-      await this.rollBack(savepoint);
-      throw error;
-    }
-  }
-
-  /** Writes the trailer, then syncs and closes the file. */
-  async finish(): Promise<BackupKeyspace> {
-    await this.value(FRAME.end, { keys: this.keys });
-    await this.write();
-    await this.sink.finish();
-    return {
-      ...describeKeyspace(this.keyspace),
-      keys: this.keys,
-      file: this.file,
-      bytes: this.length,
-      sha256: this.hash.digest("hex"),
-      ranges: this.ranges,
-    };
-  }
-
-  async close(): Promise<void> {
-    await this.sink.close();
-  }
-
-  /** Makes the header the file's only content. */
-  private start(): void {
-    this.restore({ length: 0, frames: 0, keys: 0, ranges: 0, hash: createHash("sha256") });
-    const header = { formatVersion: FORMAT_VERSION, keyspace: this.keyspace.name };
-    this.buffer(FRAME.head, [encodeValue(header)]);
-  }
-
-  private savepoint(): Savepoint {
-    const { length, frames, keys, ranges, hash } = this;
-    return { length, frames, keys, ranges: ranges.length, hash: hash.copy() };
-  }
-
-  private async rollBack(savepoint: Savepoint): Promise<void> {
-    this.restore(savepoint);
-    if ((await this.sink.rewind(savepoint.length)) === savepoint.length) return;
-    this.restarts++;
-    this.start();
-  }
-
-  private restore({ length, frames, keys, ranges, hash }: Savepoint): void {
-    this.length = this.written = length;
-    this.unwritten = [];
-    this.frames = frames;
-    this.keys = keys;
-    this.ranges.length = ranges;
-    this.hash = hash;
-  }
-
-  private value(kind: number, content: object): Promise<void> {
-    return this.frame(kind, encodeValue(content));
-  }
-
-  private async frame(kind: number, ...content: Uint8Array[]): Promise<void> {
-    this.buffer(kind, content);
-    if (this.length - this.written >= BACKUP_BATCH_BYTES) await this.write();
-  }
-
-  private buffer(kind: number, content: readonly Uint8Array[]): void {
-    const frame = encodeFrame(this.frames++, kind, content);
-    this.hash.update(frame);
-    this.length += frame.length;
-    this.unwritten.push(frame);
-  }
-
-  private async write(): Promise<void> {
-    await this.sink.append(Buffer.concat(this.unwritten.splice(0)));
-    this.written = this.length;
-  }
+export function sumOf<Field extends string>(
+  items: readonly Readonly<Record<Field, number>>[],
+  field: Field,
+): number {
+  return items.reduce((sum, item) => sum + item[field], 0);
 }

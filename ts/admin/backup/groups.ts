@@ -12,7 +12,6 @@ import {
 } from "../../cluster/placement/group.ts";
 import { groupOf, isSavedGroup, savedNameOf } from "../backup-file/group-names.ts";
 import type {
-  BackupSource,
   KeyspaceDescription,
   Registration,
   SourceKeyspace,
@@ -119,17 +118,6 @@ export async function addGroups(
     });
   }
   return inspectGroups(ports, wanted);
-}
-
-/** Whether a command or a restore has given any group a state. */
-export async function hasGroupState(ports: AdminPorts, source: BackupSource): Promise<boolean> {
-  for (const group of describeGroups(ports).groups) {
-    const { reading } = await source.open(group, 0, true);
-    const chunk = await source.next(reading);
-    if (chunk?.isLast !== true) await source.close(reading).catch(() => undefined);
-    if (chunk?.count) return true;
-  }
-  return false;
 }
 
 /** Pauses or resumes the restore points of a cluster that writes them, for these groups' restore. */

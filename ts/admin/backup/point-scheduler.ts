@@ -1,7 +1,7 @@
 /** Decides when this member writes a restore point, and writes it under the fleet's lock. */
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
-import { pause, within } from "../../base/flow/deadline.ts";
+import { ENDED, pause, within } from "../../base/flow/deadline.ts";
 import type {
   BeginRestorePoint,
   PointFailure,
@@ -12,6 +12,7 @@ import type {
 } from "../../cluster/placement/restore-points.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
+import type { PointOptions, PointResult } from "../backup-file/points/write.ts";
 
 /** The longest time between two looks at the fleet's record. */
 const POLL_MS_MAX = 1_000;
@@ -24,8 +25,11 @@ const EXPIRY_INTERVAL_MS_MAX = 3_600_000;
 const RECHECK_INTERVALS = 10;
 /** How long `close` waits for an aborted attempt to let go of its files and sockets. */
 const CLOSE_WAIT_MS = 500;
-/** Messages are replicated. */
+/** How long a process that ends waits for an overdue point which makes no progress. */
+const LAST_POINT_STALL_MS = 10_000;
+/** Messages and omissions are replicated. */
 const MESSAGE_LENGTH_MAX = 1_000;
+const OMISSIONS_MAX = 20;
 
 /** The cluster and the destination, as the scheduler needs them. */
 export interface PointSchedulerPorts {
@@ -43,15 +47,15 @@ export interface PointSchedulerPorts {
   syncDirectory(): Promise<void>;
   /** Whether any keyspace has a key that a mere start does not create, as last reported. */
   hasKeys(): boolean;
-  /** Whether a queue has a job, or a consensus group of the application has left its initial state. */
-  hasOtherState(signal: AbortSignal): Promise<boolean>;
+  /** The same by reading the shards. It also counts jobs, and the state of consensus groups. */
+  hasData(signal: AbortSignal): Promise<boolean>;
   hasPointsOfOthers(signal: AbortSignal): Promise<boolean>;
-  hasPointSince(time: number, signal: AbortSignal): Promise<boolean>;
-  /** The point becomes visible only after `beforeCommit` has resolved. */
-  write(
-    signal: AbortSignal,
-    beforeCommit: () => Promise<void>,
-  ): Promise<Pick<WrittenPoint, "id" | "time" | "keys" | "uploadedBytes">>;
+  /** Whether this member finds that point at its destination. */
+  hasPoint(point: WrittenPoint, signal: AbortSignal): Promise<boolean>;
+  /** Whether this member can write points, and no other would once it has ended. */
+  isOnlyWriter(): boolean;
+  /** Writes a point after those in `record`. */
+  write(options: PointOptions & { readonly signal: AbortSignal }): Promise<PointResult>;
   expire(signal: AbortSignal): Promise<void>;
   warn(error: RaftKVError): void;
   info(message: string): void;
@@ -76,6 +80,13 @@ export class PointScheduler {
   private readonly closing = new AbortController();
   private readonly running: Promise<unknown>;
   private attempt: AbortController | undefined;
+  /** The work on a point, from asking for the lock to releasing it. */
+  private writing: Promise<void> | undefined;
+  /** How this process's latest attempt ended. */
+  private outcome: "none" | "written" | "failed" = "none";
+  /** Counts the progress reports of all attempts. */
+  private steps = 0;
+  private readonly beforeExit = () => void this.finish();
   /** The record as last seen, and the monotonic times since which its parts have been so. */
   private seen = { version: -1, changedAt: 0, attempt: -1, attemptedAt: 0 };
   private dueSince: number | undefined;
@@ -92,6 +103,38 @@ export class PointScheduler {
       this.repeat(() => this.writeIfDue()),
       this.repeat(this.destinationChecker()),
     ]);
+    process.once("beforeExit", this.beforeExit);
+  }
+
+  /**
+   * Writes an overdue point before the process ends, since a script may never live long enough for one.
+   * Returns `undefined` if none is needed. A process whose attempts fail has said so, and does not wait.
+   */
+  finish(): Promise<void> | undefined {
+    if (!this.isOverdue()) return undefined;
+    const write = async () => {
+      await this.writing;
+      if (this.isOverdue()) await this.writeOnce();
+    };
+    return this.waitWhileProgressing(write());
+  }
+
+  private isOverdue(): boolean {
+    const { ports, outcome } = this;
+    if (outcome === "failed" || this.closing.signal.aborted) return false;
+    if (!ports.isOnlyWriter() || ports.isRestoring()) return false;
+    const ageMs = Math.abs(Date.now() - (ports.record()?.last?.time ?? 0));
+    // A service that keeps its schedule does not wait for the point that has just become due.
+    return ageMs >= (outcome === "written" ? 2 : 1) * this.settings.every;
+  }
+
+  private async waitWhileProgressing(work: Promise<void>): Promise<void> {
+    for (let seen = -1; seen !== this.steps;) {
+      seen = this.steps;
+      if ((await within(work, LAST_POINT_STALL_MS, undefined)) !== ENDED) return;
+    }
+    const stall = `it made no progress for ${LAST_POINT_STALL_MS / 1000} seconds`;
+    this.warn("an overdue restore point was not written", new RaftKVError("TIMEOUT", stall));
   }
 
   /** Abandons the current point if a restore has begun. */
@@ -101,6 +144,7 @@ export class PointScheduler {
 
   /** Abandons the current point. Its lock runs out. */
   async close(): Promise<void> {
+    process.off("beforeExit", this.beforeExit);
     this.closing.abort();
     this.attempt?.abort();
     await within(this.running, CLOSE_WAIT_MS, undefined);
@@ -116,9 +160,20 @@ export class PointScheduler {
   }
 
   private async writeIfDue(): Promise<void> {
+    const isTurn = this.isTurn(this.ports.record());
+    if (isTurn && performance.now() >= this.unrecorded.retryAt) await this.writeOnce();
+  }
+
+  private writeOnce(): Promise<void> {
+    this.writing ??= this.lockAndRun().finally(() => {
+      this.writing = undefined;
+    });
+    return this.writing;
+  }
+
+  private async lockAndRun(): Promise<void> {
     const { ports } = this;
     const record = ports.record();
-    if (!this.isTurn(record) || performance.now() < this.unrecorded.retryAt) return;
     const { node, lockPeriod } = ports;
     const [version, sentAt] = [record?.version ?? 0, performance.now()];
     try {
@@ -130,6 +185,7 @@ export class PointScheduler {
       const { failures } = this.unrecorded;
       const retryAt = performance.now() + this.backoff.delayMs(failures);
       this.unrecorded = { failures: failures + 1, retryAt };
+      this.outcome = "failed";
       this.warnOnce(error);
     }
   }
@@ -182,7 +238,7 @@ export class PointScheduler {
       const expires = !signal.aborted && (result.point ?? before?.last) && this.isExpiryDue(before);
       if (!expires) return await lock.report({ ...result, isDone: true });
       await lock.report(result);
-      await lock.report({ ...(await this.expire(before, signal)), isDone: true });
+      await lock.report({ ...(await this.expire(signal)), isDone: true });
     } finally {
       this.attempt = undefined;
       lock.stop();
@@ -205,22 +261,47 @@ export class PointScheduler {
       await checkNoRestore();
       // A new cluster is probably about to be restored from those points.
       const mayWait = !before?.last && !ports.hasKeys() && (await ports.hasPointsOfOthers(signal));
-      if (mayWait && !(await ports.hasOtherState(signal))) return { isWaitingForData: true };
-      const { id, time, keys, uploadedBytes } = await ports.write(signal, async () => {
-        await checkNoRestore();
-        await lock.report({});
-        if ((ports.record()?.heldAt ?? 0) > lock.attempt) lock.abandon.abort();
-        signal.throwIfAborted();
+      if (mayWait && !(await ports.hasData(signal))) return { isWaitingForData: true };
+      const { point, omitted, incident } = await ports.write({
+        signal,
+        onProgress: () => void this.steps++,
+        beforeCommit: async (attempts) => {
+          await checkNoRestore();
+          await lock.report({ expiry: { at: 0, failure: null, ...before?.expiry, attempts } });
+          if ((ports.record()?.heldAt ?? 0) > lock.attempt) lock.abandon.abort();
+          signal.throwIfAborted();
+        },
       });
+      this.outcome = "written";
+      const { id, time, keys, uploadedBytes } = point;
       const origin = { to: this.settings.to, node: ports.nodeName };
       const durationMs = Math.round(performance.now() - begunAt);
-      return { point: { id, time, keys, uploadedBytes, durationMs, ...origin } };
+      const findings = this.announce({ omitted, incident }, before?.last);
+      return { point: { id, time, keys, uploadedBytes, durationMs, ...origin, ...findings } };
     } catch (thrown) {
       if (signal.aborted && lock.loss === undefined) return {};
       const error = lock.loss ?? thrown;
+      this.outcome = "failed";
       this.warnOnce(error);
       return { failure: this.describe(error) };
     }
+  }
+
+  /** Logs what a point has newly found, and returns what the status should show. */
+  private announce(
+    result: Omit<PointResult, "point">,
+    last: WrittenPoint | null | undefined,
+  ): Pick<WrittenPoint, "omitted" | "incident"> {
+    const omitted = result.omitted.slice(0, OMISSIONS_MAX);
+    for (const { name, reason } of omitted)
+      if (!last?.omitted?.some((it) => it.name === name))
+        this.warn(`restore points leave out ${name}`, new RaftKVError("BACKUP_FAILED", reason));
+    let incident = last?.incident;
+    if (result.incident !== undefined) {
+      this.ports.warn(new RaftKVError("BACKUP_DAMAGED", result.incident));
+      incident = { at: Date.now(), message: result.incident.slice(0, MESSAGE_LENGTH_MAX) };
+    }
+    return { ...(omitted.length > 0 && { omitted }), ...(incident && { incident }) };
   }
 
   private isExpiryDue(record: RestorePointsRecord | undefined): boolean {
@@ -228,17 +309,15 @@ export class PointScheduler {
     return Math.abs(Date.now() - (record?.expiry?.at ?? 0)) >= intervalMs;
   }
 
-  private async expire(
-    before: RestorePointsRecord | undefined,
-    signal: AbortSignal,
-  ): Promise<PointProgress> {
+  private async expire(signal: AbortSignal): Promise<PointProgress> {
+    const before = this.ports.record()?.expiry;
     try {
       await this.ports.expire(signal);
-      return { expiry: { at: Date.now(), failure: null } };
+      return { expiry: { ...before, at: Date.now(), failure: null } };
     } catch (error) {
       if (signal.aborted) return {};
-      if (!before?.expiry?.failure) this.warn("old restore points could not be expired", error);
-      return { expiry: { at: Date.now(), failure: this.describe(error) } };
+      if (!before?.failure) this.warn("old restore points could not be expired", error);
+      return { expiry: { ...before, at: Date.now(), failure: this.describe(error) } };
     }
   }
 
@@ -255,7 +334,7 @@ export class PointScheduler {
       }
       const isRecent = performance.now() - checked.at < RECHECK_INTERVALS * settings.every;
       if (checked.node === last.node && (isRecent || this.destinationProblem === undefined)) return;
-      const problem = await ports.hasPointSince(last.time, this.closing.signal).then(
+      const problem = await ports.hasPoint(last, this.closing.signal).then(
         (isFound) => (isFound ? undefined : notShared(last)),
         (error: unknown) => `cannot read the restore points: ${messageOf(error)}`,
       );

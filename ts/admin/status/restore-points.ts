@@ -1,5 +1,9 @@
 /** The status of continuous restore points, from the fleet's record and the members' options. */
-import type { PointFailure, RestorePointsRecord } from "../../cluster/placement/restore-points.ts";
+import type {
+  PointFailure,
+  RestorePointsRecord,
+  WrittenPoint,
+} from "../../cluster/placement/restore-points.ts";
 import { type FleetState, heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import { ABANDON_ADVICE } from "../backup-file/common.ts";
@@ -9,6 +13,8 @@ import type { RestorePointsView } from "../types.ts";
 
 /** Allows for a slow point and a takeover. The recommended alert has the same threshold. */
 const OVERDUE_GRACE_MS = 300_000;
+/** How long an incident is a problem. It is then a warning, until the affected points would have expired. */
+const INCIDENT_PROBLEM_MS = 3_600_000;
 
 /** What the status is derived from. */
 export interface RestorePointFacts {
@@ -37,9 +43,7 @@ export function restorePointFindings(
     to: settings?.to ?? last?.to ?? null,
     everyMs: settings?.every ?? null,
     keepMs: settings?.keep ?? null,
-    last: last
-      ? { ...last, time: new Date(last.time).toISOString(), ageMs: Math.max(0, now - last.time) }
-      : null,
+    last: last ? lastView(last, now) : null,
     failures: record?.failures ?? 0,
     lastFailure: record?.lastFailure ? failureView(record.lastFailure) : null,
   };
@@ -51,7 +55,29 @@ export function restorePointFindings(
       `restore points wait for the restore of the consensus group ${held[0]}. If it was interrupted, run it again, or ${ABANDON_ADVICE}`,
     );
   }
-  return { view, problems, warnings: [...failureWarnings(record), ...setupWarnings(facts)] };
+  const warnings = [...failureWarnings(record), ...setupWarnings(facts)];
+  for (const { name, reason, lastTime } of last?.omitted ?? []) {
+    const ageMs = now - (lastTime === undefined ? (record?.since ?? now) : Date.parse(lastTime));
+    const saved = lastTime === undefined ? "None has it" : `The last with it is from ${lastTime}`;
+    const list = settings !== undefined && isOverdue(ageMs, settings) ? problems : warnings;
+    list.push(`restore points leave out ${name}: ${reason}. ${saved}`);
+  }
+  if (last?.incident !== undefined) {
+    const { at, message } = last.incident;
+    const text = `found at ${new Date(at).toISOString()}: ${message}`;
+    if (now - at < INCIDENT_PROBLEM_MS) problems.push(text);
+    else if (now - at < (settings?.keep ?? 0)) warnings.push(text);
+  }
+  return { view, problems, warnings };
+}
+
+function lastView(last: WrittenPoint, now: number): RestorePointsView["last"] {
+  const { incident: _, ...point } = last;
+  return { ...point, time: new Date(last.time).toISOString(), ageMs: Math.max(0, now - last.time) };
+}
+
+function isOverdue(ageMs: number, { every }: RestorePointSettings): boolean {
+  return ageMs > 2 * every + OVERDUE_GRACE_MS;
 }
 
 function stateOf(
@@ -64,7 +90,7 @@ function stateOf(
   if (record === undefined) return "starting";
   if (record.isWaitingForData) return "waiting for data";
   const ageMs = now - (record.last?.time ?? record.since);
-  if (ageMs > 2 * settings.every + OVERDUE_GRACE_MS) return "overdue";
+  if (isOverdue(ageMs, settings)) return "overdue";
   if (record.failures > 0) return "failing";
   return record.last === null ? "starting" : "ok";
 }

@@ -1,6 +1,7 @@
 /**
  * The fleet's record of restore points: which member writes them, and how that went. Field names
- * are stored.
+ * are stored. Members of 0.5.0 copy `point`, `failure` and `expiry` whole and ignore other fields of a
+ * command, so anything newer goes inside those.
  */
 import type { ErrorCode } from "../../base/errors.ts";
 
@@ -15,6 +16,14 @@ export interface WrittenPoint {
   readonly keys: number;
   readonly uploadedBytes: number;
   readonly durationMs: number;
+  /** The first few keyspaces that it could not read, with the time of the last point that has each. */
+  readonly omitted?: readonly {
+    readonly name: string;
+    readonly reason: string;
+    readonly lastTime?: string;
+  }[];
+  /** The latest finding that earlier points were missing, damaged or written by another cluster. */
+  readonly incident?: { readonly at: number; readonly message: string };
 }
 
 /** A failure to write a point, or to expire old ones. */
@@ -49,8 +58,13 @@ export interface RestorePointsRecord {
   readonly heldGroups: readonly number[];
   /** The version at which `heldGroups` last grew. An attempt from before that commits nothing. */
   readonly heldAt: number;
-  /** The latest attempt to expire old points. */
-  readonly expiry: { readonly at: number; readonly failure: PointFailure | null } | null;
+  /** The latest attempt to expire old points, at 0 if there was none. */
+  readonly expiry: {
+    readonly at: number;
+    readonly failure: PointFailure | null;
+    /** The names of the recent attempts to write one, each stored before its commit. */
+    readonly attempts?: readonly string[];
+  } | null;
 }
 
 /** Takes the lock, if the record is still at the version from which the sender decided. */

@@ -1,15 +1,23 @@
 /** Connects the scheduler of restore points to a member and its destination. */
 
-import { hasGroupState } from "../../admin/backup/groups.ts";
+import { describeGroups } from "../../admin/backup/groups.ts";
 import type { PointSchedulerPorts } from "../../admin/backup/point-scheduler.ts";
 import { ClusterSource } from "../../admin/backup/source.ts";
-import { listPoints } from "../../admin/backup-file/points/catalog.ts";
+import { ignoreDamage } from "../../admin/backup-file/format.ts";
+import { hasOtherCluster } from "../../admin/backup-file/points/catalog.ts";
 import { expirePoints } from "../../admin/backup-file/points/expire.ts";
+import {
+  findSeriesEnd,
+  type PointHistory,
+  readLast,
+} from "../../admin/backup-file/points/series.ts";
 import { writePoint } from "../../admin/backup-file/points/write.ts";
+import { scanEntries } from "../../admin/backup-file/scan.ts";
 import { openStorage } from "../../admin/backup-file/storage/open.ts";
 import type { BackupStorage } from "../../admin/backup-file/storage/storage.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import { isRestoring } from "../../admin/status/restores.ts";
+import { RaftKVError } from "../../base/errors.ts";
 import { shareable } from "../../base/redaction.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
@@ -33,7 +41,12 @@ export function restorePointPorts(
     const storage = await openStorage(settings.to);
     return use(storage).finally(() => storage.close());
   };
-  const points = (signal: AbortSignal) => withStorage((it) => listPoints(it, { signal }));
+  const history = (): PointHistory => {
+    const { clusterId, restorePoints } = core.fleet;
+    if (clusterId === null) throw new RaftKVError("NO_LEADER", "the cluster is not founded yet");
+    const { last = null, expiry, failures = 0 } = restorePoints ?? {};
+    return { clusterId, last, attempts: expiry?.attempts ?? [], failures };
+  };
   return {
     node: core.nodeId,
     nodeName: core.nodeName,
@@ -45,24 +58,27 @@ export function restorePointPorts(
       await admin.directoryCommand(emptyReport(Date.now()));
     },
     hasKeys: () => hasKeys(admin),
-    hasOtherState: async (signal) =>
-      (await hasJobs(admin)) || hasGroupState(admin, new ClusterSource(admin, signal)),
-    hasPointsOfOthers: async (signal) =>
-      (await points(signal)).some(({ clusterId }) => clusterId !== core.fleet.clusterId),
-    hasPointSince: async (time, signal) =>
-      (await points(signal)).some((it) => it.clusterId === core.fleet.clusterId && it.time >= time),
-    write: (signal, beforeCommit) =>
-      withStorage((it) =>
-        writePoint(new ClusterSource(admin, signal), it, {
-          signal,
-          beforeCommit,
-          onDamage: (warning) => core.emitWarning(shareable(warning)),
-        }),
-      ),
+    hasData: (signal) => hasData(admin, signal),
+    hasPointsOfOthers: (signal) =>
+      withStorage((it) => hasOtherCluster(it, history().clusterId, signal)),
+    hasPoint: (point, signal) =>
+      withStorage((it) => readLast(it, point, signal).catch(ignoreDamage)).then(Boolean),
+    isOnlyWriter: () =>
+      core.storageFailure === undefined &&
+      core.fleet.nodes.keys().every((id) => id === core.nodeId),
+    async write(options) {
+      const source = new ClusterSource(admin, options.signal);
+      const result = await withStorage((it) => writePoint(source, it, history(), options));
+      // No point can ever hold the groups of 0.1.0, so the status does not keep reporting them.
+      const legacy = describeGroups(admin).omitted.map(({ name }) => name);
+      return { ...result, omitted: result.omitted.filter(({ name }) => !legacy.includes(name)) };
+    },
     async expire(signal) {
       const retention = await safestRetention(admin, settings);
-      const clusterId = core.fleet.clusterId as string;
-      await withStorage((it) => expirePoints(it, { clusterId, ...retention, signal }));
+      await withStorage(async (it) => {
+        const { series } = await findSeriesEnd(it, history(), signal);
+        await expirePoints(it, { series, ...retention, signal });
+      });
     },
     // Restore points copy keys and values without decoding them, and run no application code.
     warn: (error) => core.emitWarning(shareable(error)),
@@ -81,11 +97,15 @@ function hasKeys(admin: AdminPorts): boolean {
   });
 }
 
-async function hasJobs(admin: AdminPorts): Promise<boolean> {
-  for (const entry of admin.directory().keyspaces.values()) {
-    if (entry.settings.builtIn?.kind !== QUEUE_KIND || keysOf(entry) === 0) continue;
-    const counts = await admin.query(entry.name, QUEUE_HEAD, "counts");
-    if (Object.values(counts ?? {}).some((it) => typeof it === "number" && it > 0)) return true;
+async function hasData(admin: AdminPorts, signal: AbortSignal): Promise<boolean> {
+  const source = new ClusterSource(admin, signal);
+  for (const keyspace of (await source.describe()).keyspaces) {
+    const { name, builtIn } = keyspace;
+    if (TRANSIENT_KINDS.includes(builtIn?.kind) || !admin.isBound(name)) continue;
+    if (builtIn?.kind === QUEUE_KIND) {
+      const counts = await admin.query(name, QUEUE_HEAD, "counts");
+      if (Object.values(counts ?? {}).some((it) => typeof it === "number" && it > 0)) return true;
+    } else for await (const _ of scanEntries(source, keyspace, signal)) return true;
   }
   return false;
 }

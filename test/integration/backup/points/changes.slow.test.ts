@@ -3,7 +3,7 @@ import { cpSync, rmSync } from "node:fs";
 import { expect, it, vi } from "vitest";
 import { CutCoordinator } from "../../../../ts/admin/backup/cut-coordinator.ts";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
-import { LAYERS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
+import { INCREMENTS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
 import { openStore, type RaftKVNode, type ValuePerKey } from "../../../../ts/index.ts";
 import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
 import { range } from "../../node/listing/support.ts";
@@ -132,17 +132,17 @@ it("uploads the changed keys alone, and nothing while the cluster is idle", asyn
   expect(await presentContent(other)).toEqual(await presentContent(node));
 });
 
-it("bounds the layers of a long series without copying the unchanged keys again", async () => {
+it("bounds the increments of a long series without copying the unchanged keys again", async () => {
   const [node, storage] = [await openNode(), newStorage()];
   const store = await filled(node, 2_000);
   const full = await addPoint(node, storage);
   let uploaded = 0;
-  for (let round = 0; round < 3 * LAYERS_MAX; round++) {
+  for (let round = 0; round < 3 * INCREMENTS_MAX; round++) {
     await Promise.all([store.set(round + 1, round), store.delete(round), store.set(-1, round)]);
     const point = await addPoint(node, storage);
     uploaded += point.uploadedBytes;
     const { keyspaces } = await manifestOf(point);
-    expect(keyspaces[0]?.layers.length).toBeLessThanOrEqual(LAYERS_MAX);
+    expect(keyspaces[0]?.layers.length).toBeLessThanOrEqual(INCREMENTS_MAX);
   }
   expect(uploaded).toBeLessThan(full.uploadedBytes / 4);
   await addCheckedPoint(node, storage);

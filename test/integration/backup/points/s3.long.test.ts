@@ -1,6 +1,6 @@
 /** A series of restore points on a real S3 server. */
 import { expect, test } from "vitest";
-import { LAYERS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
+import { INCREMENTS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
 import { listPoints } from "../../../../ts/admin/backup-file/points/catalog.ts";
 import { expirePoints } from "../../../../ts/admin/backup-file/points/expire.ts";
 import { filesOf } from "../../../../ts/admin/backup-file/points/manifest.ts";
@@ -19,20 +19,20 @@ test("points are merged, fenced, expired and repaired in object storage", async 
   const node = await openNode();
   const store = await openStore({ kv: node.kv });
   await Promise.all(range(0, 2_000).map((key) => store.set(key, "x".repeat(3_000))));
-  for (let round = 0; round < LAYERS_MAX - 1; round++) {
+  for (let round = 0; round < INCREMENTS_MAX - 1; round++) {
     await Promise.all([store.delete(round), store.set(round + 1, round)]);
     await addPoint(node, storage);
   }
   await store.set("last", 1);
   const beforeCommit = async () => void (await addCheckedPoint(node, storage));
   await expectCode(() => addPoint(node, storage, { beforeCommit }), "BACKUP_FAILED");
-  const newest = (await listPoints(storage))[LAYERS_MAX - 1]!;
-  const expiry = { clusterId: newest.clusterId, keepMs: 1, now: Date.now() };
-  expect(await expirePoints(storage, expiry)).toBe(LAYERS_MAX - 1);
+  const newest = (await listPoints(storage))[INCREMENTS_MAX - 1]!;
+  const expiry = { series: newest.clusterId, keepMs: 1, now: Date.now() };
+  expect(await expirePoints(storage, expiry)).toBe(INCREMENTS_MAX - 1);
   await expirePoints(storage, { ...expiry, now: expiry.now + 1 });
   const own = await storageAt(newest.location);
   const files = (await manifestOf(newest)).keyspaces.flatMap(filesOf).map(({ file }) => file);
-  expect(files).toHaveLength(LAYERS_MAX);
+  expect(files).toHaveLength(INCREMENTS_MAX);
   expect((await namesIn(own)).filter((name) => name.startsWith("data/"))).toEqual(files);
 
   const other = await openNode();

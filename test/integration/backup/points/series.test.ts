@@ -3,13 +3,13 @@ import { cpSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
+import { backupFailed, serializeManifest } from "../../../../ts/admin/backup-file/format.ts";
 import { withBackup } from "../../../../ts/admin/backup-file/open.ts";
 import { areIdsOutdated } from "../../../../ts/admin/backup-file/points/base.ts";
 import { listPoints, type RestorePoint } from "../../../../ts/admin/backup-file/points/catalog.ts";
 import { expirePoints, firstKept } from "../../../../ts/admin/backup-file/points/expire.ts";
-import { filesOf, serializePoint } from "../../../../ts/admin/backup-file/points/manifest.ts";
+import { filesOf } from "../../../../ts/admin/backup-file/points/manifest.ts";
 import { manifestName, summaryName } from "../../../../ts/admin/backup-file/points/names.ts";
-import { writePoint } from "../../../../ts/admin/backup-file/points/write.ts";
 import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
 import { openStore } from "../../../../ts/index.ts";
 import { range } from "../../node/listing/support.ts";
@@ -25,6 +25,7 @@ import {
   manifestOf,
   newStorage,
   presentContent,
+  writeNext,
 } from "./support.ts";
 
 /** A node that counts its points under the key "round". */
@@ -57,9 +58,12 @@ async function restorable(storage: BackupStorage): Promise<unknown[]> {
 }
 
 /** Expires all points but the newest, and removes their objects. Returns their number. */
-async function expireAll(storage: BackupStorage, { clusterId }: RestorePoint): Promise<number> {
+async function expireAll(
+  storage: BackupStorage,
+  { clusterId: series }: RestorePoint,
+): Promise<number> {
   const expire = (laterMs: number) =>
-    expirePoints(storage, { clusterId, keepMs: 1, now: Date.now() + laterMs });
+    expirePoints(storage, { series, keepMs: 1, now: Date.now() + laterMs });
   return (await expire(1_000)) + (await expire(2_000));
 }
 
@@ -110,7 +114,7 @@ it("a point has every write from before its time, and an earlier time excludes l
     missedAt = (await write("missed")).acknowledgedAt;
     return cut;
   });
-  const point = await writePoint(source, storage);
+  const point = await addPoint(node, storage, { source });
   expect(point.time).toBeLessThan(missedAt);
   expect(await roundAt(storage.location, mistakeAt)).toBe(1);
   for (const time of [point.time, point.endTime])
@@ -163,8 +167,8 @@ it("expiry removes the files of a writer that lost its number and was killed", a
   await expectCode(() => addPoint(node, late), "BACKUP_FAILED");
   const newest = await add();
   expect(dataFilesOf(newest)).toHaveLength(4);
-  const { clusterId } = newest;
-  expect(await expirePoints(storage, { clusterId, keepMs: 1e9, now: Date.now() })).toBe(0);
+  const { clusterId: series } = newest;
+  expect(await expirePoints(storage, { series, keepMs: 1e9, now: Date.now() })).toBe(0);
   expect(dataFilesOf(newest)).toEqual(await neededBy(newest));
 });
 
@@ -198,13 +202,13 @@ it("an expired point stays readable for a restore that has begun", async () => {
   const { storage, points, add, rewrite } = await startSeries(1);
   await rewrite();
   await add();
-  const { clusterId } = await add();
+  const { clusterId: series } = await add();
   const [keepMs, now] = [1, Date.now() + 1_000];
   await withBackup(storage.location, { time: points[0]?.time }, async (backup) => {
     for (const expired of [2, 0])
-      expect(await expirePoints(storage, { clusterId, keepMs, now })).toBe(expired);
+      expect(await expirePoints(storage, { series, keepMs, now })).toBe(expired);
     await backup.verify();
-    await expirePoints(storage, { clusterId, keepMs, now: now + keepMs });
+    await expirePoints(storage, { series, keepMs, now: now + keepMs });
     await expectCode(() => backup.verify(), "BACKUP_DAMAGED");
   });
 });
@@ -233,7 +237,7 @@ it("a time that a clock passed twice is refused, and each point's own time selec
     rmSync(pathOf(summaryName(manifest)));
     writeFileSync(
       pathOf(manifestName(at + 1)),
-      serializePoint({ ...manifest, time, endTime: time }),
+      serializeManifest({ ...manifest, time, endTime: time }),
     );
   }
   expect(await restorable(storage)).toEqual([1, 2, 3, 4]);
@@ -243,17 +247,82 @@ it("a time that a clock passed twice is refused, and each point's own time selec
   expect(message).toMatch(/00\.100Z \(point 1\), \S+00\.110Z \(point 3\)/);
 });
 
-it("an object that cannot be read does not stop further points", async () => {
-  const { node, storage, add } = await startSeries(1);
-  for (const ending of [".entries", ".json"]) {
-    const failing = intercepted(storage, (operation, name) => {
+it("a passing read error fails the attempt, and only a lasting one has a file replaced", async () => {
+  const { node, storage } = await startSeries(2);
+  const failing = (ending: string) =>
+    intercepted(storage, (operation, name) => {
       if (operation === "read" && name.endsWith(ending)) throw new Error("input/output error");
     });
-    await add();
-    const onDamage = vi.fn();
-    expect(await addPoint(node, failing, { onDamage })).toMatchObject({ isFull: true });
-    expect(onDamage.mock.lastCall?.[0].message).toContain("input/output error");
+  for (const ending of [".entries", ".json"]) {
+    await expectCode(() => addPoint(node, failing(ending)), "BACKUP_FAILED");
+    const next = await writeNext(node, storage);
+    expect(next).toMatchObject({ point: { uploadedBytes: 0 }, incident: undefined });
   }
+  expect(await writeNext(node, failing(".entries"), { history: { failures: 3 } })).toMatchObject({
+    point: { isFull: true },
+    incident: expect.stringContaining("input/output error"),
+  });
+});
+
+it("the requests for a point, and the names that they list, do not grow with the history", async () => {
+  const { node, store, storage } = await startSeries(0);
+  const cost = async () => {
+    let count = 0;
+    const counted = intercepted(storage, () => count++);
+    counted.list = async function* (...given) {
+      const objects = await collect(storage.list(...given));
+      count += 1 + objects.length;
+      yield* objects;
+    };
+    await store.setMany(range(0, 200).map((key) => [key, `${Math.random()}`.padEnd(110)]));
+    await addPoint(node, counted);
+    return count;
+  };
+  const costs: number[] = [];
+  while (costs.length < 16) costs.push(await cost());
+  expect(Math.max(...costs.slice(-6))).toBeLessThanOrEqual(Math.max(...costs.slice(0, 6)));
+});
+
+it("says that the history is gone, and begins a new one", async () => {
+  const { node, storage, add } = await startSeries(2);
+  rmSync(storage.location, { recursive: true });
+  const { incident } = await writeNext(node, storage);
+  expect(incident).toMatch(/is gone, .*0000000002\.json is missing/);
+  await add();
+  expect(await restorable(storage)).toEqual([2, 3]);
+});
+
+it.each([false, true])(
+  "never continues the series of a copy, which has expired the common points: %s",
+  async (expires) => {
+    const { node, store, storage, points, add } = await startSeries(1);
+    const [common] = points as [RestorePoint];
+    const history = { last: { ...common, to: storage.location }, attempts: [] };
+    const copied = await add();
+    if (expires) await expireAll(storage, copied);
+    await store.set("round", "live");
+    const { point, incident } = await writeNext(node, storage, { history });
+    expect(point).toMatchObject({ location: `${common.location}.2`, number: 1, isFull: true });
+    expect(incident).toContain(`This cluster continues in ${point.location}`);
+    expect(await writeNext(node, storage)).toMatchObject({
+      point: { location: point.location, uploadedBytes: 0 },
+      incident: undefined,
+    });
+    expect([await roundAt(copied.location), await roundAt(point.location)]).toEqual([2, "live"]);
+  },
+);
+
+it("continues after its own points, although it never heard that they were committed", async () => {
+  const { node, storage, points } = await startSeries(1);
+  const history = { last: { ...(points[0] as RestorePoint), to: storage.location } };
+  await addPoint(node, storage, { history });
+  const beforeCommit = () => Promise.reject(new Error("killed"));
+  for (let count = 0; count < 6; count++)
+    await expectCode(() => addPoint(node, storage, { history, beforeCommit }), "BACKUP_FAILED");
+  expect(await writeNext(node, storage, { history })).toMatchObject({
+    point: { location: points[0]?.location, number: 3, isFull: false },
+    incident: undefined,
+  });
 });
 
 it("saves idempotency keys in full again once the shards may have expired some", () => {
@@ -283,14 +352,18 @@ it("expiry that is killed at any step leaves only whole points, and can be repea
   }
 });
 
-it("expiry makes room in a storage that accepts no write", async () => {
+it("expiry skips the grace period only in a storage that is full", async () => {
   const { storage, points } = await startSeries(3);
-  let isFull = true;
-  const full = intercepted(storage, (operation) => {
-    if (operation === "remove") isFull = false;
-    if (operation === "write" && isFull) throw new Error("no space left");
-  });
-  expect(await expireAll(full, points[0] as RestorePoint)).toBe(2);
+  let removals = 0;
+  const refusing = (code: string) =>
+    intercepted(storage, (operation) => {
+      if (operation === "remove") removals++;
+      if (operation === "write" && removals === 0)
+        throw backupFailed("it cannot be written", Object.assign(new Error(code), { code }));
+    });
+  await expectCode(() => expireAll(refusing("EIO"), points[0] as RestorePoint), "BACKUP_FAILED");
+  expect(removals).toBe(0);
+  expect(await expireAll(refusing("ENOSPC"), points[0] as RestorePoint)).toBe(2);
   expect(await restorable(storage)).toEqual([3]);
 });
 
@@ -343,11 +416,7 @@ it.each(Object.keys(DAMAGE))(
       const restore = () => target.fleet.admin.restore(storage.location);
       expect((await expectCode(restore, "BACKUP_DAMAGED")).message).toContain(path);
       expect(await target.fleet.admin.keyspaces()).toEqual([]);
-      const onDamage = vi.fn();
-      await addPoint(node, storage, { onDamage });
-      expect(onDamage.mock.calls.map(([{ message }]) => message)).toEqual([
-        expect.stringContaining(path),
-      ]);
+      expect((await writeNext(node, storage)).incident).toContain(path);
       expect(await contentOf(storage.location)).toEqual(await presentContent(node));
     }
   },

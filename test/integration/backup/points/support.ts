@@ -6,7 +6,12 @@ import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { type OpenOptions, withBackup } from "../../../../ts/admin/backup-file/open.ts";
 import type { RestorePoint } from "../../../../ts/admin/backup-file/points/catalog.ts";
 import { type PointManifest, readPoint } from "../../../../ts/admin/backup-file/points/manifest.ts";
-import { type PointOptions, writePoint } from "../../../../ts/admin/backup-file/points/write.ts";
+import type { PointHistory } from "../../../../ts/admin/backup-file/points/series.ts";
+import {
+  type PointOptions,
+  type PointResult,
+  writePoint,
+} from "../../../../ts/admin/backup-file/points/write.ts";
 import { DirectoryStorage } from "../../../../ts/admin/backup-file/storage/directory.ts";
 import { openStorage } from "../../../../ts/admin/backup-file/storage/open.ts";
 import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
@@ -24,14 +29,45 @@ export function newStorage(): BackupStorage {
   return new DirectoryStorage(join(scratchDirectory(), "points"));
 }
 
+/** What the fleet would remember, by cluster and destination. */
+const histories = new Map<string, PointHistory>();
+
+/** Options of `addPoint`. `history` overrides what is remembered. */
+interface AddOptions extends Partial<PointOptions> {
+  readonly history?: Partial<PointHistory>;
+  readonly source?: ClusterSource;
+}
+
 /** Writes a point whose time is later than that of any before it. */
-export async function addPoint(
+export async function writeNext(
   node: RaftKVNode,
   storage: BackupStorage,
-  options?: PointOptions,
-): Promise<RestorePoint> {
+  { history, beforeCommit, source, ...options }: AddOptions = {},
+): Promise<PointResult> {
   await sleep(2);
-  return writePoint(new ClusterSource(lifecycleOf(node).adminPorts()), storage, options);
+  const ports = lifecycleOf(node).adminPorts();
+  const [clusterId, to] = [ports.fleet().clusterId as string, storage.location];
+  const known = () => histories.get(clusterId + to) ?? { last: null, attempts: [], failures: 0 };
+  const remember = (part: Partial<PointHistory>) =>
+    histories.set(clusterId + to, { clusterId, ...known(), ...part });
+  const result = await writePoint(
+    source ?? new ClusterSource(ports),
+    storage,
+    { clusterId, ...known(), ...history },
+    {
+      ...options,
+      beforeCommit: async (attempts) => {
+        remember({ attempts });
+        await beforeCommit?.(attempts);
+      },
+    },
+  );
+  remember({ last: { ...result.point, to } });
+  return result;
+}
+
+export async function addPoint(...given: Parameters<typeof writeNext>): Promise<RestorePoint> {
+  return (await writeNext(...given)).point;
 }
 
 /** Reads a backup or a point, and expects its entries in hash order. Expired ones are left out. */

@@ -1,20 +1,27 @@
 /** Finds the restore points in a storage. */
+
+import { ignoreDamage } from "../format.ts";
 import type { BackupStorage, StorageOptions } from "../storage/storage.ts";
-import { ignoreDamage, type PointManifest, readPoint } from "./manifest.ts";
+import { type PointManifest, readPoint } from "./manifest.ts";
 import {
   CLUSTER_PREFIX,
-  clusterFolder,
   manifestName,
+  type NamedSummary,
   OLDEST_PREFIX,
   POINTS_PREFIX,
   type PointSummary,
+  parseKeptName,
   parseManifestName,
   parseOldestName,
   parseSummaryName,
+  pointId,
+  seriesFolder,
 } from "./names.ts";
 
 /** A restore point. */
-export interface RestorePoint extends Omit<PointSummary, "attempt"> {
+export interface RestorePoint extends Omit<PointSummary, "attempt" | "omitted"> {
+  /** The keyspaces and groups that it lacks, if any. */
+  readonly omitted?: readonly string[];
   /** Unique within the destination. */
   readonly id: string;
   readonly clusterId: string;
@@ -23,18 +30,19 @@ export interface RestorePoint extends Omit<PointSummary, "attempt"> {
   readonly location: string;
 }
 
-/** One cluster's objects, as of one listing. Their names are relative to its folder. */
+/** The objects of one series, as of one listing. Their names are relative to its folder. */
 export class Catalog {
   readonly storage: BackupStorage;
   /** Empty if the storage is that folder. */
   readonly folder: string;
   /** The size of every object. */
   readonly objects: Map<string, number> = new Map();
-  /** Lower numbers have expired, even if a paused writer creates one later. */
+  /** Lower numbers have expired, even if a paused writer creates one later, unless they are `kept`. */
   oldest = 0;
   private readonly signal: AbortSignal | undefined;
   private readonly manifests = new Set<number>();
-  private readonly summaries = new Map<number, PointSummary>();
+  private readonly summaries = new Map<number, NamedSummary>();
+  private readonly kept = new Set<number>();
 
   private constructor(storage: BackupStorage, folder: string, signal: AbortSignal | undefined) {
     this.storage = storage;
@@ -42,16 +50,16 @@ export class Catalog {
     this.signal = signal;
   }
 
-  /** Lists a cluster's objects. */
+  /** Lists the objects of a series, or those with a prefix. */
   static async of(
     storage: BackupStorage,
-    clusterId: string,
+    series: string,
     signal: AbortSignal | undefined,
+    prefix = "",
   ): Promise<Catalog> {
-    const folder = clusterFolder(clusterId);
-    const catalog = new Catalog(storage, folder, signal);
-    for await (const { name, bytes } of storage.list(folder, { signal }))
-      catalog.add(name.slice(folder.length), bytes);
+    const catalog = new Catalog(storage, seriesFolder(series), signal);
+    for (const [name, bytes] of await listNames(storage, catalog.folder, prefix, signal))
+      catalog.add(name, bytes);
     return catalog;
   }
 
@@ -77,7 +85,7 @@ export class Catalog {
 
   /** The points that have not expired, in order. */
   get numbers(): number[] {
-    return this.numbersFrom(this.oldest);
+    return this.numbersFrom(0).filter((it) => it >= this.oldest || this.kept.has(it));
   }
 
   /** The lowest number above all that are in use. */
@@ -98,15 +106,6 @@ export class Catalog {
     return this.objects.get(manifestName(number)) === 0 && !this.summaries.has(number);
   }
 
-  /** Asks the storage for the present value of `oldest`. */
-  async currentOldest(): Promise<number> {
-    const { storage, folder, signal } = this;
-    let oldest = 0;
-    for await (const { name } of storage.list(folder + OLDEST_PREFIX, { signal }))
-      oldest = Math.max(oldest, parseOldestName(name.slice(folder.length))?.number ?? 0);
-    return oldest;
-  }
-
   hasManifest(number: number): boolean {
     return this.manifests.has(number);
   }
@@ -116,12 +115,23 @@ export class Catalog {
     return readPoint(this.storage, this.folder, number, this.signal);
   }
 
-  /** Summarizes `numbers`. It reads a manifest only if its writer stopped before the summary. */
+  /**
+   * Summarizes `numbers`. It reads a manifest only if its writer stopped before the summary, or once for
+   * all points that lack the same keyspaces. Of their `omitted`, only the names are certain.
+   */
   async points(): Promise<PointSummary[]> {
     const points: PointSummary[] = [];
+    const omissions = new Map<string | undefined, PointSummary["omitted"]>();
     for (const number of this.numbers) {
-      const point = this.summaries.get(number) ?? (await this.read(number).catch(ignoreDamage));
-      if (point !== undefined) points.push(point);
+      const read = () => this.read(number).catch(ignoreDamage);
+      const summary = this.summaries.get(number);
+      const point = summary ?? (await read());
+      let omitted = omissions.get(summary?.omissions);
+      if (summary?.omissions !== undefined && omitted === undefined) {
+        omitted = (await read())?.omitted;
+        omissions.set(summary.omissions, omitted);
+      }
+      if (point !== undefined) points.push({ ...point, ...(omitted && { omitted }) });
     }
     return points;
   }
@@ -141,7 +151,43 @@ export class Catalog {
     const [number, summary] = [parseManifestName(name), parseSummaryName(name)];
     if (number !== undefined) this.manifests.add(number);
     if (summary !== undefined) this.summaries.set(summary.number, summary);
+    const kept = parseKeptName(name);
+    if (kept !== undefined) this.kept.add(kept);
   }
+}
+
+/** The sizes of a folder's objects that start with `prefix`, by their names within the folder. */
+export async function listNames(
+  storage: BackupStorage,
+  folder: string,
+  prefix: string,
+  signal: AbortSignal | undefined,
+): Promise<Map<string, number>> {
+  const sizes = new Map<string, number>();
+  for await (const { name, bytes } of storage.list(folder + prefix, { signal }))
+    sizes.set(name.slice(folder.length), bytes);
+  return sizes;
+}
+
+/** Asks the storage for the present value of a series' `oldest`. */
+export async function oldestNumber(
+  storage: BackupStorage,
+  folder: string,
+  signal: AbortSignal | undefined,
+): Promise<number> {
+  const names = (await listNames(storage, folder, OLDEST_PREFIX, signal)).keys();
+  return names.reduce((oldest, name) => Math.max(oldest, parseOldestName(name)?.number ?? 0), 0);
+}
+
+/** Whether a destination has a series of another cluster. It stops at the first such object. */
+export async function hasOtherCluster(
+  storage: BackupStorage,
+  clusterId: string,
+  signal: AbortSignal,
+): Promise<boolean> {
+  for await (const { name } of storage.list(CLUSTER_PREFIX, { signal }))
+    if (name.includes("/") && !name.startsWith(CLUSTER_PREFIX + clusterId)) return true;
+  return false;
 }
 
 /**
@@ -165,13 +211,12 @@ export async function listPoints(
 }
 
 export function describePoint(
-  { number, time, endTime, keys, bytes, uploadedBytes, isFull }: PointSummary,
-  { clusterId, clusterName }: PointManifest,
+  { number, time, endTime, keys, bytes, uploadedBytes, isFull, omitted }: PointSummary,
+  { clusterId, clusterName, series = clusterId }: PointManifest,
   location: string,
 ): RestorePoint {
-  const id = `${clusterId}-${number}`;
   return {
-    id,
+    id: pointId(series, number),
     number,
     clusterId,
     clusterName,
@@ -182,5 +227,6 @@ export function describePoint(
     bytes,
     uploadedBytes,
     isFull,
+    ...(omitted && { omitted: omitted.map(({ name }) => name) }),
   };
 }

@@ -1,12 +1,15 @@
 /** Removes old restore points, and the files of failed attempts. */
 import { toBackupError } from "../common.ts";
+import { isOutOfSpace } from "../storage/errors.ts";
 import type { BackupStorage, StorageOptions } from "../storage/storage.ts";
-import { Catalog } from "./catalog.ts";
+import { Catalog, oldestNumber } from "./catalog.ts";
 import { filesOf, type PointManifest } from "./manifest.ts";
 import {
+  keptName,
   oldestName,
   type PointSummary,
   parseDataName,
+  parseKeptName,
   parseManifestName,
   parseOldestName,
   parseSummaryName,
@@ -22,15 +25,15 @@ type Timed = Pick<PointSummary, "number" | "time">;
 
 /** Options of `expirePoints`. */
 export interface ExpiryOptions extends StorageOptions {
-  readonly clusterId: string;
+  readonly series: string;
   readonly keepMs: number;
   /** In Unix milliseconds. */
   readonly now: number;
 }
 
 /**
- * Expires a cluster's points that are older than `keepMs`, except the newest. Returns their number.
- * A later call removes their objects, so that a restore which has begun can finish.
+ * Expires the points that are older than `keepMs`, except the newest, and the last with a keyspace that a
+ * remaining point lacks. Returns their number. A later call removes their objects, so that a restore which has begun can finish.
  *
  * A point needs only its own files and those of its predecessor. What the oldest kept point does
  * not need is therefore never needed again, so this may be killed or paused at any step, and may run
@@ -42,10 +45,10 @@ export async function expirePoints(
   storage: BackupStorage,
   options: ExpiryOptions,
 ): Promise<number> {
-  const { clusterId, keepMs, now, signal } = options;
+  const { series, keepMs, now, signal } = options;
   try {
-    const catalog = await Catalog.of(storage, clusterId, signal);
-    const points = await catalog.points();
+    const catalog = await Catalog.of(storage, series, signal);
+    const points = (await catalog.points()).filter(({ number }) => number >= catalog.oldest);
     const newest = await catalog.firstReadable(catalog.numbers.reverse());
     const first = Math.min(firstKept(points, options), newest?.number ?? 0);
     const expired = points.filter(({ number }) => number < first).length;
@@ -57,14 +60,25 @@ export async function expirePoints(
     const removeBelow = (number: number) => removeUnused(catalog, points, newest, number, signal);
     await removeBelow(due);
     if (expired === 0) return 0;
-    const marker = catalog.folder + oldestName({ number: first, time: now });
-    const hide = () => storage.write(marker, new Uint8Array(0), { signal });
-    // A full storage may refuse even an empty object, so it cannot wait for the room.
-    await hide().catch(() => removeBelow(first).then(hide));
+    const kept = keptBy(await catalog.firstReadable(catalog.numbersFrom(first)));
+    const hide = async () => {
+      for (const marker of [...kept.map(keptName), oldestName({ number: first, time: now })])
+        await storage.write(catalog.folder + marker, new Uint8Array(0), { signal });
+    };
+    await hide().catch((error: unknown) => {
+      // A full storage may refuse even an empty object, so it cannot wait for the room.
+      if (!isOutOfSpace(error)) throw error;
+      return removeBelow(first).then(hide);
+    });
     return expired;
   } catch (error) {
     throw toBackupError(signal, error);
   }
+}
+
+/** The earlier points that stay with this one. A later point refers to no others from before it. */
+function keptBy(point: PointManifest | undefined): number[] {
+  return [...new Set(point?.omitted?.flatMap(({ lastPoint }) => lastPoint ?? []))];
 }
 
 /** Removes the points below `first`, the files that only they use, and those of failed attempts. */
@@ -78,8 +92,11 @@ async function removeUnused(
   const { storage, folder } = catalog;
   const oldest = first === 0 ? undefined : await catalog.firstReadable(catalog.numbersFrom(first));
   // Another expiry may have removed that manifest, and a paused writer put its own there.
-  if ((await catalog.currentOldest()) > catalog.oldest) return;
-  const keyspaces = [oldest, newest].flatMap((it) => it?.keyspaces ?? []);
+  if ((await oldestNumber(storage, folder, signal)) > catalog.oldest) return;
+  const kept = keptBy(oldest);
+  const staying = [oldest, newest];
+  for (const number of kept) staying.push(await catalog.firstReadable([number]));
+  const keyspaces = staying.flatMap((it) => it?.keyspaces ?? []);
   const needed = new Set(keyspaces.flatMap(filesOf).map(({ file }) => file));
   const attempts = new Map(points.map(({ number, attempt }) => [number, attempt]));
   const isBelow = (number = Infinity) => oldest !== undefined && number < first;
@@ -93,8 +110,9 @@ async function removeUnused(
     const names = [...catalog.objects.keys()].filter(isSelected).map((name) => folder + name);
     return storage.remove(names, { signal });
   };
-  await remove((name) => isBelow(parseSummaryName(name)?.number));
-  await remove((name) => isBelow(parseManifestName(name)));
+  const isExpired = (number = Infinity) => isBelow(number) && !kept.includes(number);
+  await remove((name) => isExpired(parseKeptName(name) ?? parseSummaryName(name)?.number));
+  await remove((name) => isExpired(parseManifestName(name)));
   await remove(isUnused);
   // The highest marker must stay.
   await remove(

@@ -1,11 +1,11 @@
-/** Reads a keyspace of a restore point by merging its layers. */
+/** Reads a keyspace of a restore point by merging its increments. */
 import { type KeyIdentity, Reader } from "../../../base/codec/index.ts";
 import { BACKUP_PIECE_BYTES } from "../../../base/limits.ts";
 import { isDeletion, readEntry } from "../../../shard/protocol/entry-codec.ts";
 import type { EntryChunk } from "../ports.ts";
-import type { Layer } from "./manifest.ts";
+import type { Increment } from "./manifest.ts";
 
-interface LayerEntry {
+interface IncrementEntry {
   readonly hash: number;
   readonly identity: KeyIdentity;
   /** `null` for a tombstone. */
@@ -13,17 +13,17 @@ interface LayerEntry {
 }
 
 /** Entries in hash order. No batch is empty, and those with one hash are in one batch. */
-type Batches = AsyncGenerator<LayerEntry[], void, undefined>;
+type Batches = AsyncGenerator<IncrementEntry[], void, undefined>;
 
-/** Yields the live entries in hash order. It holds about one chunk of each layer in memory. */
-export async function* mergeLayers(
-  layers: readonly Layer[],
-  read: (layer: Layer) => AsyncIterable<EntryChunk>,
+/** Yields the live entries in hash order. It holds about one chunk of each increment in memory. */
+export async function* mergeIncrements(
+  increments: readonly Increment[],
+  read: (increment: Increment) => AsyncIterable<EntryChunk>,
 ): AsyncGenerator<EntryChunk, void, undefined> {
-  if (layers.length === 1) return yield* read(layers[0] as Layer);
-  // From the top down, so that the large lower layers pass through the fewest merges.
-  const merged = layers
-    .map((layer, at) => visibleEntries(read(layer), layers.slice(at + 1)))
+  if (increments.length === 1) return yield* read(increments[0] as Increment);
+  // From the top down, so that the large lower increments pass through the fewest merges.
+  const merged = increments
+    .map((increment, at) => visibleEntries(read(increment), increments.slice(at + 1)))
     .reduceRight((upper, lower) => overlay(upper, lower));
   let parts: Uint8Array[] = [];
   let length = 0;
@@ -40,15 +40,15 @@ export async function* mergeLayers(
   if (length > 0) yield { count: parts.length, entries: Buffer.concat(parts, length) };
 }
 
-/** A layer's entries, without the ranges that a layer above it replaces. */
+/** An increment's entries, without the ranges that an increment above it replaces. */
 async function* visibleEntries(
   chunks: AsyncIterable<EntryChunk>,
-  above: readonly Layer[],
+  above: readonly Increment[],
 ): Batches {
   const hidden = above.flatMap(({ replaces }) => replaces).sort(([a], [b]) => a - b);
   let next = 0;
   for await (const { entries } of chunks) {
-    const batch: LayerEntry[] = [];
+    const batch: IncrementEntry[] = [];
     for (const reader = new Reader(entries); reader.at < entries.length;) {
       const from = reader.at;
       const entry = readEntry(reader);
@@ -62,7 +62,7 @@ async function* visibleEntries(
   }
 }
 
-/** Merges two layers. Of two entries for a key, the upper one stays, even if it is a tombstone. */
+/** Merges two increments. Of two entries for a key, the upper one stays, even if it is a tombstone. */
 async function* overlay(upper: Batches, lower: Batches): Batches {
   const [top, bottom] = [new Lookahead(upper), new Lookahead(lower)];
   try {
@@ -80,10 +80,10 @@ async function* overlay(upper: Batches, lower: Batches): Batches {
   }
 }
 
-/** The unconsumed rest of a layer's current batch. */
+/** The unconsumed rest of an increment's current batch. */
 class Lookahead {
   private readonly batches: Batches;
-  private entries: LayerEntry[] = [];
+  private entries: IncrementEntry[] = [];
   private at = 0;
 
   constructor(batches: Batches) {
@@ -99,7 +99,7 @@ class Lookahead {
     return this.entries.at(-1)?.hash ?? Infinity;
   }
 
-  takeThrough(hash: number): LayerEntry[] {
+  takeThrough(hash: number): IncrementEntry[] {
     const { entries, at: from } = this;
     while ((entries[this.at]?.hash ?? Infinity) <= hash) this.at++;
     return entries.slice(from, this.at);

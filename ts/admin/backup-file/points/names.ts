@@ -1,11 +1,14 @@
 /**
- * The names of a cluster's objects. Points are ordered by their numbers, never by a clock.
+ * The names of the objects in a series of points. Points are ordered by their numbers, never by a clock.
  *
  * - `points/NUMBER.json`: the manifest. Only one writer can create it. If empty, the number is void.
  * - `points/NUMBER-….summary`: an empty object whose name saves a listing from reading the manifest.
  * - `points/oldest-NUMBER-TIME`: an empty object that expires all lower numbers.
+ * - `points/kept-NUMBER`: an empty object that exempts a point from that.
  * - `data/NUMBER-ATTEMPT-N.entries`: a file that an attempt at that point wrote.
  */
+import { hash } from "node:crypto";
+import type { Omission } from "../types.ts";
 
 /** What a listing knows of a point. */
 export interface PointSummary {
@@ -27,6 +30,12 @@ export interface PointSummary {
   readonly uploadedBytes: number;
   /** Whether it has a new full copy of every keyspace. */
   readonly isFull: boolean;
+  readonly omitted?: readonly Omission[];
+}
+
+/** What a summary's name holds. Points with the same `omissions` lack the same keyspaces. */
+export interface NamedSummary extends PointSummary {
+  readonly omissions: string | undefined;
 }
 
 /** The start of the name of every cluster's folder. */
@@ -36,12 +45,32 @@ export const OLDEST_PREFIX = "points/oldest-";
 
 const padded = (number: number) => String(number).padStart(10, "0");
 
-export function clusterFolder(clusterId: string): string {
-  return `${CLUSTER_PREFIX}${clusterId}/`;
+/** A series is named by its cluster's ID. Those after the first add `.2`, `.3` and so on. */
+export function seriesFolder(series: string): string {
+  return `${CLUSTER_PREFIX}${series}/`;
+}
+
+export function nextSeries(series: string): string {
+  const [clusterId, count = 1] = series.split(".");
+  return `${clusterId}.${Number(count) + 1}`;
+}
+
+export function pointId(series: string, number: number): string {
+  return `${series}-${number}`;
+}
+
+export function parsePointId(id: string): { series: string; number: number } {
+  const at = id.lastIndexOf("-");
+  return { series: id.slice(0, at), number: Number(id.slice(at + 1)) };
+}
+
+/** The start of the names of a point's manifest and summary. */
+export function pointPrefix(number: number): string {
+  return POINTS_PREFIX + padded(number);
 }
 
 export function manifestName(number: number): string {
-  return `${POINTS_PREFIX}${padded(number)}.json`;
+  return `${pointPrefix(number)}.json`;
 }
 
 export function parseManifestName(name: string): number | undefined {
@@ -61,25 +90,28 @@ export function parseOldestName(name: string): Expiry | undefined {
   return match === null ? undefined : { number: Number(match[1]), time: Number(match[2]) };
 }
 
-export function summaryName(point: PointSummary): string {
-  const { number, attempt, time, endTime, keys, bytes, uploadedBytes, isFull } = point;
-  const fields = [
-    padded(number),
-    attempt,
-    time,
-    endTime,
-    keys,
-    bytes,
-    uploadedBytes,
-    Number(isFull),
-  ];
-  return `${POINTS_PREFIX}${fields.join("-")}.summary`;
+export function keptName(number: number): string {
+  return `${POINTS_PREFIX}kept-${padded(number)}`;
 }
 
-export function parseSummaryName(name: string): PointSummary | undefined {
-  const match = /^points\/(\d{10})-([\da-f]+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-([01])\.summary$/.exec(
-    name,
-  );
+export function parseKeptName(name: string): number | undefined {
+  const match = /^points\/kept-(\d{10})$/.exec(name);
+  return match === null ? undefined : Number(match[1]);
+}
+
+export function summaryName(point: PointSummary): string {
+  const { number, attempt, time, endTime, keys, bytes, uploadedBytes, isFull } = point;
+  const fields = [attempt, time, endTime, keys, bytes, uploadedBytes, Number(isFull)];
+  const omitted = point.omitted?.map(({ name }) => name);
+  if (omitted !== undefined) fields.push(hash("sha256", JSON.stringify(omitted)).slice(0, 12));
+  return `${pointPrefix(number)}-${fields.join("-")}.summary`;
+}
+
+export function parseSummaryName(name: string): NamedSummary | undefined {
+  const match =
+    /^points\/(\d{10})-([\da-f]+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-([01])(-[\da-f]+)?\.summary$/.exec(
+      name,
+    );
   if (match === null) return undefined;
   const field = (at: number) => Number(match[at]);
   return {
@@ -91,11 +123,22 @@ export function parseSummaryName(name: string): PointSummary | undefined {
     bytes: field(6),
     uploadedBytes: field(7),
     isFull: field(8) === 1,
+    omissions: match[9],
   };
 }
 
+/** The start of the names of the files that any attempt at a point wrote. */
+export function dataPrefix(number: number): string {
+  return `data/${padded(number)}-`;
+}
+
 export function dataName(number: number, attempt: string, file: number): string {
-  return `data/${padded(number)}-${attempt}-${file}.entries`;
+  return `${dataPrefix(number)}${attempt}-${file}.entries`;
+}
+
+/** The start of the names of a file and of the others from its attempt. */
+export function attemptPrefix(file: string): string {
+  return file.slice(0, file.lastIndexOf("-") + 1);
 }
 
 export function parseDataName(name: string): Pick<PointSummary, "number" | "attempt"> | undefined {

@@ -8,8 +8,8 @@ import { isIdsFile } from "../saved-ids.ts";
 import type { BackupStorage } from "../storage/storage.ts";
 import type { BackupKeyspace, BackupView } from "../types.ts";
 import { Catalog } from "./catalog.ts";
-import { filesOf, type PointKeyspace, type PointManifest } from "./manifest.ts";
-import { mergeLayers } from "./merge.ts";
+import { filesOf, type PointKeyspace, type PointManifest, viewOf } from "./manifest.ts";
+import { mergeIncrements } from "./merge.ts";
 import { manifestName, type PointSummary } from "./names.ts";
 
 /** Selects a restore point. */
@@ -57,21 +57,9 @@ export class SelectedPoint {
     return this.catalog.location;
   }
 
-  /** The manifest that a backup of the same moment would have. It names each top layer's file. */
+  /** The manifest that a backup of the same moment would have. */
   get view(): BackupView {
-    const { number, attempt, time, endTime, uploadedBytes, isFull, keyspaces, ...shared } =
-      this.manifest;
-    return {
-      ...shared,
-      format: "raft-kv backup",
-      startedAt: iso(time),
-      finishedAt: iso(endTime),
-      isWhole: true,
-      keyspaces: keyspaces.map(({ layers, ...keyspace }) => {
-        const { file = "", sha256 = "" } = layers.at(-1) ?? {};
-        return { ...keyspace, file, sha256 };
-      }),
-    };
+    return { ...viewOf(this.manifest), isWhole: true };
   }
 
   /** Yields a keyspace's verified entries in hash order. */
@@ -86,8 +74,8 @@ export class SelectedPoint {
     const keyspace = this.manifest.keyspaces.find((it) => it.name === name) as PointKeyspace;
     await storage.revokeWorldAccess?.(filesOf(keyspace).map(({ file }) => folder + file));
     let keys = 0;
-    for await (const { count, entries } of mergeLayers(keyspace.layers, (layer) =>
-      readChunks(storage, { ...layer, name, file: folder + layer.file }, signal),
+    for await (const { count, entries } of mergeIncrements(keyspace.layers, (increment) =>
+      readChunks(storage, { ...increment, name, file: folder + increment.file }, signal),
     )) {
       keys += count;
       yield { count, entries };

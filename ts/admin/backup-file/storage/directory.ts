@@ -24,6 +24,7 @@ export class DirectoryStorage implements BackupStorage {
   readonly location: string;
   private readonly root: string;
   private readonly calls: FileCalls;
+  private hasCreatedRoot = false;
 
   constructor(location: string) {
     this.location = location;
@@ -104,6 +105,13 @@ export class DirectoryStorage implements BackupStorage {
     return this.calls.run(`${this.location} cannot be read`, () => revokeWorldAccess(paths));
   }
 
+  tidy(): Promise<void> {
+    return this.calls.cleanUp(async () => {
+      await rmdir(join(this.root, PARTIAL_FOLDER));
+      if (this.hasCreatedRoot) await rmdir(this.root);
+    });
+  }
+
   async close(): Promise<void> {}
 
   /** Creates the root and the folder of partial files, and removes those that a crash left. */
@@ -111,10 +119,10 @@ export class DirectoryStorage implements BackupStorage {
     const folder = join(this.root, PARTIAL_FOLDER);
     const names = await readdir(folder).catch(ignoring("ENOENT"));
     if (names === undefined) {
-      await makePrivateFolder(this.root).then(
-        () => syncDirectory(dirname(this.root)),
-        ignoring("EEXIST"),
-      );
+      await makePrivateFolder(this.root).then(() => {
+        this.hasCreatedRoot = true;
+        return syncDirectory(dirname(this.root));
+      }, ignoring("EEXIST"));
       await mkdir(folder, { mode: PRIVATE_FOLDER }).catch(ignoring("EEXIST"));
     }
     for (const path of (names ?? []).map((name) => join(folder, name))) {

@@ -15,3 +15,9 @@ export function missingObject(path: string): RaftKVError {
 export function isMissingObject(error: unknown): boolean {
   return missing.has(error as object);
 }
+
+/** Whether a write failed because the storage is full. Object stores report that as `ENOSPC` too. */
+export function isOutOfSpace(error: unknown): boolean {
+  const { code } = ((error as Error).cause ?? {}) as NodeJS.ErrnoException;
+  return code === "ENOSPC" || code === "EDQUOT";
+}

@@ -17,6 +17,7 @@ interface Diagnosis {
 }
 
 const KEYS = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+const FULL = /Quota|StorageFull|HTTP 507/;
 
 const fix = (matches: RegExp, advice: string): Diagnosis => ({ matches, advice, action: "fix" });
 const retry = (matches: RegExp, advice: string): Diagnosis => ({
@@ -47,7 +48,7 @@ const DIAGNOSES: readonly Diagnosis[] = [
       "AWS_REQUEST_CHECKSUM_CALCULATION=WHEN_SUPPORTED, and some older stores need WHEN_REQUIRED",
   ),
   fix(/InvalidObjectState/, "has archived the object. Retrieve it from the archive first"),
-  fix(/Quota|StorageFull|HTTP 507/, "is full. Free some space, or raise the bucket's quota"),
+  fix(FULL, "is full. Free some space, or raise the bucket's quota"),
   fix(
     /HTTP 403/,
     "denied access. The credentials need s3:ListBucket and s3:GetObject, and for writing " +
@@ -107,6 +108,7 @@ export class S3Failure extends Error {
       action: "fix",
     };
     const message = `${what} (${label}): ${store} ${advice}`;
-    return new RaftKVError("BACKUP_FAILED", message, { action, outcome });
+    const full = FULL.test(label) && { cause: { code: "ENOSPC" } };
+    return new RaftKVError("BACKUP_FAILED", message, { action, outcome, ...full });
   }
 }

@@ -49,5 +49,7 @@ export interface BackupStorage {
   remove(names: readonly string[], options?: StorageOptions): Promise<void>;
   /** Makes world-readable objects private, if the storage has file modes. */
   revokeWorldAccess?(names: readonly string[]): Promise<void>;
+  /** Removes what writing has left beside the objects, if nobody else writes there. Never fails. */
+  tidy?(): Promise<void>;
   close(): Promise<void>;
 }

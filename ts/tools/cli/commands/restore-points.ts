@@ -25,6 +25,10 @@ const COLUMNS: readonly Column<RestorePoint>[] = [
   { title: "UPLOADED", right: true, value: ({ uploadedBytes }) => bytes(uploadedBytes) },
   { title: "KIND", value: ({ isFull }) => (isFull ? "full" : "incremental") },
 ];
+const LACKS: Column<RestorePoint> = {
+  title: "LACKS",
+  value: ({ omitted = [] }) => omitted.join(", "),
+};
 
 export const restorePoints: CliCommand = {
   name: "restore-points",
@@ -44,8 +48,7 @@ export const restorePoints: CliCommand = {
     const limit = readCount("limit", options.limit) ?? (json ? Infinity : ROWS_DEFAULT);
     const storage = await openStorage(positionals[0] ?? (await destinationOf(server)));
     const points = await listPoints(storage).finally(() => storage.close());
-    const clusters = new Map<unknown, RestorePoint[]>(points.map((it) => [it.clusterId, []]));
-    for (const point of points) clusters.get(point.clusterId)?.push(point);
+    const clusters = Map.groupBy(points, ({ location }) => location);
     if (json) {
       const shown = new Set([...clusters.values()].flatMap((own) => own.slice(-limit)));
       screen.json(points.filter((point) => shown.has(point)));
@@ -82,7 +85,8 @@ function show(screen: Screen, points: readonly RestorePoint[], limit: number): v
     );
     screen.line(screen.paint(`the newest ${count(limit)} follow; --limit N lists more`, "dim"));
   }
-  screen.table(COLUMNS, points.slice(-limit), "");
+  const rows = points.slice(-limit);
+  screen.table(rows.some(({ omitted }) => omitted) ? [...COLUMNS, LACKS] : COLUMNS, rows, "");
 }
 
 /** Draws the time from the first point until now, with dots where points were missed. */
