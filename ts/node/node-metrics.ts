@@ -409,6 +409,11 @@ function restorePoints(out: Exposition, { settings, fleet }: Core): void {
     `Bytes that it added ${CLUSTER_WIDE}.`,
     last?.uploadedBytes,
   );
+  gauge(
+    "restore_point_omitted_keyspaces",
+    `Keyspaces that it could not read ${CLUSTER_WIDE}.`,
+    last && (last.omitted?.length ?? 0),
+  );
   gauge("restore_point_failures", `Failed attempts since then ${CLUSTER_WIDE}.`, record?.failures);
   gauge(
     "restore_point_failure_age_seconds",

@@ -160,7 +160,7 @@ test("the endpoint may be a host name from a profile, and the region may be miss
 test("the manual's policy is enough, and writing needs it", async () => {
   const { bucket, location, leftovers } = await newLocation();
   const page = readFileSync(
-    join(import.meta.dirname, "../../../docs/operations/backup.md"),
+    join(import.meta.dirname, "../../../docs/reference/backups.md"),
     "utf8",
   );
   const policy = /```json\n(\{\s+"Version".*?)```/s.exec(page)![1]!.replaceAll("my-bucket", bucket);

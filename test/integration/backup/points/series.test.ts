@@ -309,6 +309,8 @@ it.each([false, true])(
       incident: undefined,
     });
     expect([await roundAt(copied.location), await roundAt(point.location)]).toEqual([2, "live"]);
+    const restore = () => node.fleet.admin.restore(storage.location, { time: Date.now() });
+    expect((await expectCode(restore, "INVALID_ARGUMENT")).message).toContain(point.location);
   },
 );
 
