@@ -4,14 +4,15 @@ import type { AddressInfo } from "node:net";
 import { promisify } from "node:util";
 import express from "express";
 import session, { type SessionData } from "express-session";
-import { afterEach, beforeEach, expect, it, onTestFinished, vi } from "vitest";
+import { afterEach, expect, it, onTestFinished, vi } from "vitest";
 import {
   openSessionStore,
   type SessionStore,
   type SessionStoreOptions,
 } from "../../../ts/adapters/express-session.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import type { TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { onSharedCluster } from "../node/support/shared-cluster.ts";
 
 /** A session with arbitrary fields. */
 type Data = SessionData & Record<string, unknown>;
@@ -19,15 +20,15 @@ type Data = SessionData & Record<string, unknown>;
 const DAY_MS = 86_400_000;
 
 let cluster: TestCluster;
+let keyspace: string;
 const closing: (() => void)[] = [];
 
-beforeEach(async () => {
-  cluster = await createTestCluster({ nodes: 3 });
+onSharedCluster((shared, name) => {
+  [cluster, keyspace] = [shared, name];
 });
 
-afterEach(async () => {
+afterEach(() => {
   for (const close of closing.splice(0)) close();
-  await cluster.close();
 });
 
 /** A request that blocks in its handler until it is resumed. */
@@ -118,7 +119,7 @@ async function start(
   sessionOptions: Partial<session.SessionOptions> = {},
 ): Promise<[App, App, App]> {
   const apps = cluster.nodes.map(async ({ kv }) => {
-    const store = await openSessionStore("sessions", { kv, ...options });
+    const store = await openSessionStore(keyspace, { kv, ...options });
     return new App(store).listen(sessionOptions);
   });
   return (await Promise.all(apps)) as [App, App, App];
@@ -178,7 +179,7 @@ it("keeps serving when one of three nodes closes", async () => {
   const apps = await start();
   const browser = new Browser();
   await browser.open(apps[0], "/set/user/ada");
-  const leader = await cluster.leaderOf("sessions_0");
+  const leader = await cluster.leaderOf(`${keyspace}_0`);
   await leader.close();
   await cluster.settled();
   const [one, two] = apps.filter((_, at) => cluster.nodes[at] !== leader) as typeof apps;
@@ -266,7 +267,7 @@ it("supports store calls outside a request", async () => {
   const { kv } = cluster.nodes[0] as TestCluster["nodes"][0];
   for (const wrong of [{ ttl: 0 }, { ttl: "1d" }, { tll: 1 }, { lifetime: 1 }]) {
     await expectCode(
-      () => openSessionStore("sessions", { kv, ...wrong } as object),
+      () => openSessionStore(keyspace, { kv, ...wrong } as object),
       "INVALID_OPTION",
     );
   }

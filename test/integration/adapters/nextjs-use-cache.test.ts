@@ -1,22 +1,22 @@
 /** The Next.js `cacheHandlers` contract, on several nodes. */
-import { afterEach, beforeEach, expect, it } from "vitest";
+import { expect, it } from "vitest";
 import {
   type ComponentCache,
   type ComponentEntry,
   componentCache,
 } from "../../../ts/adapters/nextjs-use-cache.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import type { TestCluster } from "../../../ts/tools/testing/index.ts";
+import { onSharedCluster } from "../node/support/shared-cluster.ts";
 import { eventually, sleep } from "../node/support/waiting.ts";
 
 let cluster: TestCluster;
+let keyspace: string;
 let caches: [ComponentCache, ComponentCache, ComponentCache];
 
-beforeEach(async () => {
-  cluster = await createTestCluster({ nodes: 3 });
-  caches = cluster.nodes.map(({ kv }) => componentCache("components", { kv })) as typeof caches;
+onSharedCluster((shared, name) => {
+  [cluster, keyspace] = [shared, name];
+  caches = cluster.nodes.map(({ kv }) => componentCache(keyspace, { kv })) as typeof caches;
 });
-
-afterEach(() => cluster.close());
 
 function entry(text: string, ...tags: string[]): ComponentEntry {
   const timestamp = performance.timeOrigin + performance.now();
@@ -112,7 +112,7 @@ it.each([1, 20])(
 
 it("survives a node crash", async () => {
   await caches[0].set("price", Promise.resolve(entry("10", "lamps")));
-  const leader = await cluster.leaderOf("components_0");
+  const leader = await cluster.leaderOf(`${keyspace}_0`);
   await cluster.kill(leader);
   const rest = caches.filter((_, at) => cluster.nodes[at] !== leader);
   for (const cache of rest) expect(await textOf(waitForEntry(cache, "price"))).toBe("10");
@@ -121,7 +121,7 @@ it("survives a node crash", async () => {
 });
 
 it("rejects unknown options", () => {
-  expect(() => componentCache("components", { ttl: 1 } as never)).toThrow(
+  expect(() => componentCache(keyspace, { ttl: 1 } as never)).toThrow(
     expect.objectContaining({ code: "INVALID_OPTION" }),
   );
 });

@@ -1,35 +1,36 @@
 /** The Next.js `cacheHandler` contract, on several nodes. */
 import { mkdirSync, utimesSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { afterEach, beforeEach, expect, it, vi } from "vitest";
+import { afterEach, expect, it, vi } from "vitest";
 import {
   type PageCache,
   type PageEntry,
   type PageQuery,
   pageCache,
 } from "../../../ts/adapters/nextjs.ts";
-import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import type { TestCluster } from "../../../ts/tools/testing/index.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
+import { onSharedCluster } from "../node/support/shared-cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
 
 const PAGE = { kind: "APP_PAGE" };
 const DAY_MS = 86_400_000;
 
 let cluster: TestCluster;
+let keyspace: string;
 /** For each process, a factory of per-request handlers. */
 let requests: (() => PageCache)[];
 
-beforeEach(async () => {
-  cluster = await createTestCluster({ nodes: 3 });
+onSharedCluster((shared, name) => {
+  [cluster, keyspace] = [shared, name];
   requests = cluster.nodes.map(({ kv }) => {
-    const Cache = pageCache("pages", { kv });
+    const Cache = pageCache(keyspace, { kv });
     return () => new Cache({});
   });
 });
 
-afterEach(async () => {
+afterEach(() => {
   vi.unstubAllEnvs();
-  await cluster.close();
 });
 
 function page(html: string, ...tags: string[]) {
@@ -103,7 +104,7 @@ it("drops an outdated page rendered while the cache was unreachable", async () =
 
 it("separates pages by build and shares fetch entries", async () => {
   const [{ kv }] = cluster.nodes as [TestCluster["nodes"][0]];
-  const Cache = pageCache("pages", { kv });
+  const Cache = pageCache(keyspace, { kv });
   const builds = ["first", "second"].map((id) => {
     const directory = join(scratchDirectory(), "server");
     mkdirSync(directory);
@@ -119,7 +120,7 @@ it("separates pages by build and shares fetch entries", async () => {
 
 it("survives a node crash, with misses on the crashed node", async () => {
   await requests[0]?.().set("/lamps", page("1", "lamps"), {});
-  const leader = await cluster.leaderOf("pages_0");
+  const leader = await cluster.leaderOf(`${keyspace}_0`);
   await cluster.kill(leader);
   const [one, two, dead] = [...cluster.nodes.keys()]
     .sort((at) => (cluster.nodes[at] === leader ? 1 : -1))
@@ -133,10 +134,10 @@ it("survives a node crash, with misses on the crashed node", async () => {
 });
 
 it("rejects unknown options and is inactive during next build", async () => {
-  expect(() => pageCache("pages", { ttl: 1 } as never)).toThrow(
+  expect(() => pageCache(keyspace, { ttl: 1 } as never)).toThrow(
     expect.objectContaining({ code: "INVALID_OPTION" }),
   );
-  const Cache = pageCache("pages", { kv: newNode().kv });
+  const Cache = pageCache(keyspace, { kv: newNode().kv });
   const request = new Cache({});
   await expect(request.get("/", PAGE)).rejects.toMatchObject({ code: "NOT_ACTIVE" });
   vi.stubEnv("NEXT_PHASE", "phase-production-build");
@@ -147,7 +148,7 @@ it("rejects unknown options and is inactive during next build", async () => {
 it("misses in a process of next dev that has no node, and caches in one that has", async () => {
   vi.stubEnv("NODE_ENV", "development");
   const { kv, fleet } = newNode();
-  const request = new (pageCache("pages", { kv }))({});
+  const request = new (pageCache(keyspace, { kv }))({});
   await request.set("/", page("1"), {});
   expect(await request.get("/", PAGE)).toBeNull();
   await fleet.activate("zone");
@@ -192,7 +193,7 @@ function deploy(id: string): (() => PageCache)[] {
   }
   cluster.advanceTime(60_000);
   return cluster.nodes.map(({ kv }) => {
-    const Cache = pageCache("pages", { kv });
+    const Cache = pageCache(keyspace, { kv });
     return () => new Cache({ serverDistDir });
   });
 }

@@ -4,18 +4,15 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Server } from "socket.io";
 import { io as connect, type Socket } from "socket.io-client";
-import { afterEach, beforeEach, expect, it, onTestFinished, vi } from "vitest";
+import { afterEach, expect, it, onTestFinished, vi } from "vitest";
 import {
   openSocketAdapter,
   type SocketAdapterOptions,
   type SocketAdapters,
 } from "../../../ts/adapters/socket.io-adapter.ts";
-import {
-  createTestCluster,
-  type TestCluster,
-  type TestNode,
-} from "../../../ts/tools/testing/index.ts";
+import type { TestCluster, TestNode } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { onSharedCluster } from "../node/support/shared-cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
 
 const HEARTBEATS: SocketAdapterOptions = { heartbeatInterval: 200, heartbeatTimeout: 1_500 };
@@ -32,10 +29,11 @@ interface App {
 type Apps = [App, App, App];
 
 let cluster: TestCluster;
+let keyspace: string;
 let apps: Apps;
 
-beforeEach(async () => {
-  cluster = await createTestCluster({ nodes: 3 });
+onSharedCluster(async (shared, name) => {
+  [cluster, keyspace] = [shared, name];
   apps = (await Promise.all(cluster.nodes.map(start))) as Apps;
   await waitForPeers(apps);
 });
@@ -43,11 +41,10 @@ beforeEach(async () => {
 afterEach(async () => {
   for (const { client } of apps) client.disconnect();
   await Promise.all(apps.map(({ server }) => server.close()));
-  await cluster.close();
 });
 
 async function start(node: TestNode): Promise<App> {
-  const adapter = await openSocketAdapter("sockets", { kv: node.kv, ...HEARTBEATS });
+  const adapter = await openSocketAdapter(keyspace, { kv: node.kv, ...HEARTBEATS });
   const http = createServer().listen(0, "127.0.0.1");
   await once(http, "listening");
   const server = new Server(http, { adapter });
@@ -162,9 +159,9 @@ it("rejects invalid options", async () => {
     ...[{ heartbeatTimeout: "1s" }, { heartbeatTimeout: 5_000 }],
   ]) {
     const wrong = { kv, ...options } as SocketAdapterOptions;
-    await expectCode(() => openSocketAdapter("sockets", wrong), "INVALID_OPTION");
+    await expectCode(() => openSocketAdapter(keyspace, wrong), "INVALID_OPTION");
   }
-  const adapter = await openSocketAdapter("sockets", { kv });
+  const adapter = await openSocketAdapter(keyspace, { kv });
   expect(() => new Server({ adapter, connectionStateRecovery: {} })).toThrow(
     expect.objectContaining({ code: "INVALID_OPTION" }),
   );
@@ -173,7 +170,7 @@ it("rejects invalid options", async () => {
 it("uses defaults for undefined options", async () => {
   const [{ node }] = apps;
   const options = { kv: node.kv, heartbeatInterval: undefined, heartbeatTimeout: undefined };
-  expect(await openSocketAdapter("sockets", options)).toBeTypeOf("function");
+  expect(await openSocketAdapter(keyspace, options)).toBeTypeOf("function");
 });
 
 it("warns once when the send buffer overflows and sends later messages", async () => {

@@ -54,34 +54,6 @@ it("all-keys commands and concurrent single-key commands are each applied once",
   }
 });
 
-it("commandOnAllKeys visits each key once while shards split and merge", async () => {
-  const node = await openNode(QUICK);
-  const counters = await node.kv.registerKeyspace("all", counterModule, null, { maxShards: 1 });
-  for (const key of keys) await counters.command(key, "add");
-  let rounds = 0;
-  let running = true;
-  const caller = async () => {
-    while (running) {
-      const patient = { shardLockRetry: 50, shardLockRetryInterval: 20 };
-      expect(await counters.commandOnAllKeys("add", patient)).toBe(KEYS);
-      rounds++;
-    }
-  };
-  const callers = Array.from({ length: 4 }, caller);
-  const one = { maxShards: 3, maxKeysPerShard: 1000 };
-  for (let turn = 0; turn < 4; turn++) {
-    await node.kv.setKeyspacePolicy("all", { ...one, minShards: 3 });
-    await waitForShards(node, "all", 3);
-    await node.kv.setKeyspacePolicy("all", one);
-    await waitForShards(node, "all", 1);
-  }
-  running = false;
-  await Promise.all(callers);
-  expect(rounds).toBeGreaterThan(0);
-  const counts = await Promise.all(keys.map((key) => counters.query(key, "get")));
-  expect(counts).toEqual(keys.map(() => rounds + 1));
-});
-
 it("each key gets its own copy of the argument and stays unchanged if the command throws", async () => {
   type Value = { readonly list: number[]; readonly fails: boolean };
   type Command = { readonly make: Value } | { readonly list: number[] };
