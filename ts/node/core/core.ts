@@ -18,6 +18,7 @@ import { redactedMessage, shareable } from "../../base/redaction.ts";
 import {
   afterEffect,
   type CallSettings,
+  type CallTarget,
   OWN_CALL,
   STARTING_CALL,
   withOutcome,
@@ -29,7 +30,7 @@ import { Coordinator } from "../../calls/transactions/coordinator.ts";
 import { TransactionRouter } from "../../calls/transactions/router.ts";
 import { CommandSender } from "../../calls/write/commands.ts";
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
-import { isBeyondRepair } from "../../cluster/groups/availability.ts";
+import { groupUnavailableError, isBeyondRepair } from "../../cluster/groups/availability.ts";
 import { isApplicationMachine } from "../../cluster/groups/hooked-machine.ts";
 import { GroupLifecycleHooks } from "../../cluster/groups/lifecycle-hooks.ts";
 import { LocalFleet } from "../../cluster/groups/local-fleet.ts";
@@ -76,7 +77,7 @@ import { consoleLogger, NodeLog } from "../../config/logging/node-log.ts";
 import type { LogLevel } from "../../config/options/logger.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
 import type { EngineOpener, NativeEngine } from "../../replica/addon/engine.ts";
-import { STREAM_REFUSAL } from "../../replica/addon/frames.ts";
+import { ROUTE_GROUP, STREAM_REFUSAL } from "../../replica/addon/frames.ts";
 import type { LogFields } from "../../replica/host/engine-log.ts";
 import { RESULTS_CALL } from "../../replica/host/forwarded-results.ts";
 import {
@@ -99,7 +100,6 @@ import { IdBudget } from "./id-budget.ts";
 import { Lookups } from "./lookups.ts";
 import type { MetadataFeed } from "./metadata-feed.ts";
 import type { KeyspacesPort, SharedMember } from "./ports.ts";
-import { routeUnavailableError, targetOf } from "./routes.ts";
 import { nodeDetails } from "./system-dump.ts";
 
 /**
@@ -701,4 +701,23 @@ export class Core implements NodeContext, HostListener {
   nameOf(node: number): string {
     return this.fleet.nodes.get(node)?.name ?? `node-${node.toString(36)}`;
   }
+}
+
+/** The keyspace or group that a route refers to. */
+function targetOf(node: Core, route: number): CallTarget {
+  if ((route & ROUTE_GROUP) === 0) {
+    const keyspace = node.keyspaces?.keyspaceOf(route);
+    return keyspace === undefined ? {} : { keyspace };
+  }
+  const name = node.host.replica((route & ~ROUTE_GROUP) >>> 0)?.name;
+  return name === undefined ? {} : { group: name };
+}
+
+/** The reason that a route is unavailable, if known. */
+function routeUnavailableError(node: Core, route: number): RaftKVError | undefined {
+  if ((route & ROUTE_GROUP) === 0) return node.keyspaces?.absence(route);
+  const id = (route & ~ROUTE_GROUP) >>> 0;
+  return id === FLEET_GROUP
+    ? node.cluster.fleetUnavailableError()
+    : groupUnavailableError(node, id);
 }

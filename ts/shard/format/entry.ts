@@ -30,7 +30,6 @@ import {
   writeSized,
   writeSizedValue,
 } from "./fields.ts";
-import { writeIndexSet } from "./indexes.ts";
 import { writeNativeCertificate } from "./migration.ts";
 import { readVerdict, type Verdict } from "./transactions.ts";
 
@@ -720,4 +719,18 @@ function readPart(r: Reader): Uint8Array {
   const bytes = r.bytes.slice(r.at, r.at + length);
   r.at += length;
   return bytes;
+}
+
+/** Property names are encoded as in values, so that replicas can compare their bytes. */
+function writeIndexSet(w: Writer, { version, indexes }: IndexSet): void {
+  writeVarint(w, version);
+  for (const { number, unique, fields } of indexes) {
+    writeVarint(w, number);
+    writeVarint(w, unique ? 1 : 0);
+    writeVarint(w, fields.length);
+    for (const path of fields.map((field) => field.split("."))) {
+      writeVarint(w, path.length);
+      for (const name of path) writeSizedValue(w, name);
+    }
+  }
 }

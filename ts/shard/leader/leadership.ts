@@ -158,21 +158,15 @@ export class Leadership {
       senders: this.dispatcher.senders,
       tickets: this.dispatcher.tickets,
     });
-    this.queryExpiry = new QueryExpiry({ shard, keys, queues, bulk, clock });
+    const flush = () => this.dispatcher.writeNow();
+    const dueKeys = { shard, keys, heap: context.heap, queues, bulk, clock, flush };
+    this.queryExpiry = new QueryExpiry(dueKeys);
+    this.alarms = new AlarmDispatcher(dueKeys);
     this.scanExpiry = new ScanExpiry({
       engine,
       group,
       mayBeDue: (now) => this.scanner.mayBeDue(now),
       logTime: async () => void (await this.control.logAlone(() => undefined)),
-    });
-    this.alarms = new AlarmDispatcher({
-      tick: () => this.clock.tick(),
-      shard,
-      keys,
-      heap: context.heap,
-      queues,
-      bulk,
-      flush: () => this.dispatcher.writeNow(),
     });
     this.transactions = this.createTransactions();
   }

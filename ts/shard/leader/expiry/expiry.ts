@@ -205,25 +205,24 @@ export class ExpiryScanner {
   }
 }
 
-/** The dependencies of `AlarmDispatcher`. */
-export interface AlarmDispatcherContext {
-  readonly shard: Pick<HostedShard, "blocked">;
+/** The dependencies of `AlarmDispatcher` and `QueryExpiry`. */
+export interface DueKeysContext {
+  readonly shard: Pick<HostedShard, "owns" | "blocked">;
   readonly queues: KeyQueues;
   readonly keys: KeyCache;
   readonly heap: CacheEvictor;
   readonly bulk: BulkOperations;
-  /** Refreshes the time that commands see. */
-  tick(): void;
+  readonly clock: ShardClock;
   /** Proposes the pending batches. */
   flush(): void;
 }
 
 /** Fires the alarms found by a scan in time slices, since very many can be due at once. */
 export class AlarmDispatcher {
-  private readonly context: AlarmDispatcherContext;
+  private readonly context: DueKeysContext;
   private due: Iterator<CachedKey, void> | null = null;
 
-  constructor(context: AlarmDispatcherContext) {
+  constructor(context: DueKeysContext) {
     this.context = context;
   }
 
@@ -246,13 +245,13 @@ export class AlarmDispatcher {
 
   /** Fires alarms until the slice is over. Returns whether it needs another slice. */
   private fire(due: Iterator<CachedKey, void>, onApplied: () => void, slice: Slice): boolean {
-    const { shard, queues, heap, bulk, tick, flush } = this.context;
+    const { shard, queues, heap, bulk, clock, flush } = this.context;
     if (this.due !== due) return false;
     if (bulk.isBlocking) {
       bulk.hold(() => this.start(due, onApplied));
       return false;
     }
-    tick();
+    clock.tick();
     let isDone = false;
     for (
       let fired = 0;
@@ -273,20 +272,11 @@ export class AlarmDispatcher {
   }
 }
 
-/** The dependencies of `QueryExpiry`. */
-export interface QueryExpiryContext {
-  readonly shard: Pick<HostedShard, "owns">;
-  readonly keys: KeyCache;
-  readonly queues: KeyQueues;
-  readonly bulk: BulkOperations;
-  readonly clock: ShardClock;
-}
-
 /** Logs the TTL changes that queries cause: expiry on read, and extension of a sliding TTL. */
 export class QueryExpiry {
-  private readonly context: QueryExpiryContext;
+  private readonly context: DueKeysContext;
 
-  constructor(context: QueryExpiryContext) {
+  constructor(context: DueKeysContext) {
     this.context = context;
   }
 
