@@ -1,6 +1,5 @@
 /** Bugs that the simulation must detect. Each temporarily replaces a method with a faulty one. */
-import { CutParticipant } from "../../ts/admin/backup/cut-participant.ts";
-import { BackupScans } from "../../ts/admin/backup/scans.ts";
+
 import { Coordinator } from "../../ts/calls/transactions/coordinator.ts";
 import { PlannedKey } from "../../ts/calls/transactions/plan.ts";
 import { type FeedPorts, Watch } from "../../ts/calls/watch/watch.ts";
@@ -9,6 +8,8 @@ import type { SlowRequest } from "../../ts/calls/write/in-flight.ts";
 import { Lanes } from "../../ts/calls/write/lanes.ts";
 import { RetryBatcher } from "../../ts/calls/write/retries.ts";
 import { RangeTransfer } from "../../ts/cluster/resharding/transfer.ts";
+import { SnapshotParticipant } from "../../ts/cluster/snapshots/participant.ts";
+import { ReadViews } from "../../ts/cluster/snapshots/read-views.ts";
 import { ShardOptions } from "../../ts/node/keyspaces/shard-options.ts";
 import { Snapshots } from "../../ts/node/keyspaces/snapshots.ts";
 import { Lock } from "../../ts/parts/lock/lock.ts";
@@ -348,7 +349,7 @@ const SNAPSHOT_BUGS: readonly KnownBug[] = [
   },
   {
     name: "the logs grow while a snapshot's shards are pinned",
-    inject: () => patch(CutParticipant.prototype, "freeze", () => async () => undefined),
+    inject: () => patch(SnapshotParticipant.prototype, "freeze", () => async () => undefined),
     violation: /a snapshot has t\d+ without its cause/,
   },
   {
@@ -385,7 +386,7 @@ const TASK_BUGS: readonly KnownBug[] = [
   },
   {
     name: "a backup omits the keys of a range",
-    inject: () => patch(BackupScans.prototype, "next", () => async () => null),
+    inject: () => patch(ReadViews.prototype, "next", () => async () => null),
     violation: /a backup lacks/,
     tasks: ["backups"],
   },

@@ -336,9 +336,8 @@ export class AdminFunctions {
   }
 
   /**
-   * Writes an online backup to a directory or to S3. Each shard is captured at one log index and
-   * includes every write acknowledged before the backup began. Different shards are captured at
-   * different times, but no transaction is captured in part. Consensus groups, index definitions
+   * Writes an online backup to a directory or to S3. It shows one moment, with every write
+   * acknowledged before the backup began and no partial transaction. Consensus groups, index definitions
    * and idempotency keys are included.
    *
    * @param directory - A new or empty directory, or `s3://bucket/prefix`. The backup appears there

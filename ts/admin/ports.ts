@@ -10,6 +10,7 @@ import type { DirectoryCommand, DirectoryReplies } from "../cluster/directory/co
 import type { BuiltInId, DirectoryState } from "../cluster/directory/state.ts";
 import type { FleetCommand } from "../cluster/placement/commands.ts";
 import type { FleetState } from "../cluster/placement/state.ts";
+import type { SnapshotParticipant } from "../cluster/snapshots/participant.ts";
 import type { KeyHash } from "../replica/addon/engine-types.ts";
 import type {
   ShardCommand,
@@ -18,8 +19,6 @@ import type {
   ShardReply,
 } from "../shard/protocol/requests.ts";
 import type { ConflictChecks } from "./backup/conflicts.ts";
-import type { CutParticipant } from "./backup/cut-participant.ts";
-import type { BackupScans } from "./backup/scans.ts";
 import type { ShardIdCalls } from "./backup/shard-ids.ts";
 import type { KeyspaceDescription } from "./backup-file/ports.ts";
 import type { ValuePreview } from "./browse-types.ts";
@@ -81,8 +80,7 @@ export interface AdminPorts {
   /** The interval over which load is measured, in milliseconds. */
   readonly statsInterval: number;
   readonly reports: NodeReports;
-  readonly backupScans: BackupScans;
-  readonly cuts: CutParticipant;
+  readonly snapshots: SnapshotParticipant;
   readonly conflicts: ConflictChecks;
   readonly shardIds: ShardIdCalls;
   readonly spool: Spool;
@@ -93,8 +91,6 @@ export interface AdminPorts {
   storageFailure(): RaftKVError | undefined;
   /** The local copy of the fleet state. */
   fleet(): FleetState;
-  /** False only if no transaction has begun before this call. */
-  mayHaveTransactions(): Promise<boolean>;
   /** Enables a feature level for good. @throws `UPGRADE_REQUIRED` while a member lacks it */
   enableFeatureLevel(level: number): Promise<void>;
   /** The local copy of the directory state. @throws `NOT_ACTIVE` before `RaftKV.init` */

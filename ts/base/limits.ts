@@ -151,12 +151,12 @@ export const BACKUP_BATCH_BYTES = 1024 * 1024;
 export const BACKUP_BATCH_MS = 100;
 /** Timeout for opening a range for a backup, or fetching one piece. */
 export const BACKUP_CALL_MS = 10_000;
-/** Idle timeout of the scans that a node holds open for a backup. */
-export const BACKUP_IDLE_MS_MAX = 30_000;
-/** The longest pause of cross-shard transactions, in case the cut's coordinator hangs. */
-export const CUT_PAUSE_MS = 5_000;
+/** A node frees the views of a snapshot that has been neither read nor renewed for this long. */
+export const SNAPSHOT_IDLE_MS_MAX = 30_000;
+/** The longest pause of cross-shard transactions, for a snapshot or a removal. */
+export const SNAPSHOT_PAUSE_MS = 5_000;
 /** The part of the pause that transactions get to finish. Recovery takes a little over a second. */
-export const CUT_DRAIN_MS = 3_000;
+export const SNAPSHOT_DRAIN_MS = 3_000;
 /** Time that a backup or restore waits for the shard that owns a hash. */
 export const BACKUP_OWNER_WAIT_MS = 30_000;
 /** Poll interval while a backup or restore waits for the owner of a hash. */

@@ -2,11 +2,11 @@
 import { readdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
-import { CutParticipant } from "../../../ts/admin/backup/cut-participant.ts";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { CUT_ATTEMPTS } from "../../../ts/admin/backup-file/cut.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
-import { BACKUP_IDLE_MS_MAX } from "../../../ts/base/limits.ts";
+import { SNAPSHOT_IDLE_MS_MAX } from "../../../ts/base/limits.ts";
+import { SnapshotParticipant } from "../../../ts/cluster/snapshots/participant.ts";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
 import type { NativeShardCursor } from "../../../ts/replica/addon/engine-types.ts";
 import { ShardTransactions } from "../../../ts/shard/leader/transactions/shard-transactions.ts";
@@ -26,15 +26,15 @@ vi.mock("../../../ts/base/limits.ts", async (original) => {
   const limits = await original<typeof import("../../../ts/base/limits.ts")>();
   return {
     ...limits,
-    BACKUP_IDLE_MS_MAX: 3_000,
+    SNAPSHOT_IDLE_MS_MAX: 3_000,
     get BACKUP_OWNER_WAIT_MS() {
       return waits.areShort ? 1_000 : limits.BACKUP_OWNER_WAIT_MS;
     },
-    get CUT_DRAIN_MS() {
-      return waits.areShort ? 300 : limits.CUT_DRAIN_MS;
+    get SNAPSHOT_DRAIN_MS() {
+      return waits.areShort ? 300 : limits.SNAPSHOT_DRAIN_MS;
     },
-    get CUT_PAUSE_MS() {
-      return waits.isPauseEndless ? 3_600_000 : limits.CUT_PAUSE_MS;
+    get SNAPSHOT_PAUSE_MS() {
+      return waits.isPauseEndless ? 3_600_000 : limits.SNAPSHOT_PAUSE_MS;
     },
   };
 });
@@ -104,10 +104,10 @@ function beforeEachRead(work: (reading: string, count: number) => Promise<unknow
 
 /** Runs `work` before the first time that a cut takes this step. */
 function beforeStep(name: string, work: () => Promise<unknown>) {
-  const { run } = CutParticipant.prototype;
+  const { run } = SnapshotParticipant.prototype;
   let done: Promise<unknown> | undefined;
-  return vi.spyOn(CutParticipant.prototype, "run").mockImplementation(async function (
-    this: CutParticipant,
+  return vi.spyOn(SnapshotParticipant.prototype, "run").mockImplementation(async function (
+    this: SnapshotParticipant,
     ...given
   ) {
     if (given[1] === name) {
@@ -278,7 +278,7 @@ test("pins outlast the idle timeout of a scan, and a merge of their shard", asyn
       const { name } = (await node.kv.shards("savings"))[1]!;
       await node.fleet.admin.merge(name);
       await eventually("the shard's removal", () => coreOf(node).group(name) === undefined);
-      await sleep(BACKUP_IDLE_MS_MAX + 500);
+      await sleep(SNAPSHOT_IDLE_MS_MAX + 500);
     });
     await node.fleet.admin.backup(directory);
   }
@@ -292,7 +292,7 @@ test("a backup starts over when it loses a pin, and fails if it always does", as
   let losses = 0;
   const losePins = () => {
     losses++;
-    coreOf(node).backupScans.stop();
+    coreOf(node).snapshots.views.stop();
     return save(node);
   };
   {
@@ -304,33 +304,15 @@ test("a backup starts over when it loses a pin, and fails if it always does", as
   losses = 0;
   using _ = beforeEachRead(losePins);
   const { message } = await expectCode(() => node.fleet.admin.backup(failing), "BACKUP_FAILED");
-  expect(message).toContain("stopped serving its pinned copy of checking_0");
+  expect(message).toContain("stopped serving its view of checking_0");
   expect([losses, readdirSync(dirname(failing))]).toEqual([CUT_ATTEMPTS, []]);
 });
 
-test("a backup pauses nothing until transactions are enabled, and then starts over", async () => {
-  const node = await openBank(await openNode(ADMIN));
-  using steps = vi.spyOn(CutParticipant.prototype, "run");
-  await node.fleet.admin.backup(backupPath());
-  expect(steps).not.toHaveBeenCalled();
-
-  const directory = backupPath();
-  {
-    using _ = beforeEachRead((_reading, count) => (count === 0 ? save(node) : undefined));
-    await saveBackup(remoteOf(node.fleet), directory);
-  }
-  expect(await restoredTransfers(directory)).toEqual(each(1));
-});
-
-test("the admin server refuses an older CLI's backup and invalid cuts, and expires abandoned ones", async () => {
+test("the admin server refuses invalid snapshots, and expires abandoned ones", async () => {
   const node = await openBank(await openNode(ADMIN));
   await save(node);
   const code = async (route: string, body: unknown) =>
     (await post(node, `/v1/backup/${route}`, body)).json().error?.code;
-  expect(await code("open", { keyspace: "checking", from: 0 })).toBe("UPGRADE_REQUIRED");
-  expect(
-    await code("open", { keyspace: "checking", from: 0, allowsPartial: true }),
-  ).toBeUndefined();
   const cutOf = (name: unknown, lost: unknown = []) => ({ keyspaces: [{ name, lost }] });
   const invalid = [
     {},

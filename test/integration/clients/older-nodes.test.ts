@@ -19,7 +19,7 @@ it("transactions are enabled at their first use, also by a client, and not by a 
   const { features } = gatewayCoreOf(await newClient(seeds));
   await member.kv.openKeyspace("ordered", counterModule, null, ONE_SHARD, { ordered: true });
   expect(features.isEnabled(4)).toBe(true);
-  expect(await coreOf(member).features.mayHaveTransactions()).toBe(false);
+  expect(coreOf(member).features.hasTransactions()).toBe(false);
   await features.enableTransactions();
   expect(features.hasTransactions()).toBe(true);
   expect(gatewayCoreOf(await newClient(seeds)).features.hasTransactions()).toBe(true);
@@ -30,7 +30,7 @@ it("a client of 0.5.0 that asks for its level does not enable transactions", asy
   const { calls } = gatewayCoreOf(await newClient(seeds));
   const { nodeId, features } = coreOf(member);
   expect(await calls.call(nodeId, { type: "enableTransactions", level: 4 }, 30_000)).toBe(4);
-  expect(await features.mayHaveTransactions()).toBe(false);
+  expect(features.hasTransactions()).toBe(false);
 });
 
 it("a CLI from before 0.5.0 is refused a backup with advice", async () => {

@@ -3,8 +3,8 @@ import { Readable } from "node:stream";
 import { expect, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
+import { scanEntries } from "../../../ts/admin/backup-file/scan.ts";
 import { findDestination } from "../../../ts/admin/import-export/destination.ts";
-import { exportLines } from "../../../ts/admin/import-export/export.ts";
 import { importRecords } from "../../../ts/admin/import-export/import.ts";
 import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
 import { MUTATION_BYTES_MAX } from "../../../ts/base/limits.ts";
@@ -28,12 +28,10 @@ function transfersOf(node: RaftKVNode) {
     const options = { overwrite, isDryRun: false, onProgress: () => undefined };
     return importRecords(new JsonLinesSource(input(), "input"), target, destination, options);
   };
-  const lines = async () => exportLines(source, (await source.describe()).keyspaces[0]!);
-  const exportedKeys = async () => {
-    const text = (await collect(await lines())).map(({ text }) => text).join("");
-    return [...text.matchAll(/^\{"key":(\d+)/gm)].map(([, key]) => Number(key));
-  };
-  return { source, target, load, lines, exportedKeys };
+  const scan = async () => scanEntries(source, (await source.describe()).keyspaces[0]!);
+  const scannedKeys = async () =>
+    (await collect(await scan())).flatMap(({ entries }) => entries.map(({ key }) => key as number));
+  return { source, target, load, scan, scannedKeys };
 }
 
 /** Ends every scan after its first batch, and runs `between` before it can be reopened. */
@@ -139,24 +137,24 @@ test("an import reads only a few chunks ahead of the cluster", async () => {
 
 test("interrupted scans resume without a repeat or a gap, across splits and merges", async () => {
   const node = await openNode();
-  const { source, load, exportedKeys } = transfersOf(node);
+  const { source, load, scannedKeys } = transfersOf(node);
   await load(numbered(4_000));
   const { admin } = node.fleet;
   await node.kv.setKeyspacePolicy("store", { maxShards: 2 });
   const steps = [() => admin.split("store_0"), () => admin.merge(`store_${2 ** 26}`)];
   const scans = interruptScans(source, async () => steps.shift()?.());
-  expect((await exportedKeys()).sort((a, b) => a - b)).toEqual([...Array(4_000).keys()]);
+  expect((await scannedKeys()).sort((a, b) => a - b)).toEqual([...Array(4_000).keys()]);
   expect(scans.size).toBeGreaterThan(10);
 });
 
-test("an export gives up on a scan that never advances, and closes one that is abandoned", async () => {
-  const { source, load, lines, exportedKeys } = transfersOf(await openNode());
+test("a scan that never advances gives up, and one that is abandoned is closed", async () => {
+  const { source, load, scan, scannedKeys } = transfersOf(await openNode());
   await load(numbered(1_000));
   // A node serves four scans at a time.
-  for (let round = 0; round < 5; round++) for await (const _ of await lines()) break;
-  expect(await exportedKeys()).toHaveLength(1_000);
+  for (let round = 0; round < 5; round++) for await (const _ of await scan()) break;
+  expect(await scannedKeys()).toHaveLength(1_000);
   vi.spyOn(source, "next").mockRejectedValue(new RaftKVError("NO_LEADER", "gone"));
-  await expect(exportedKeys()).rejects.toThrow("gone");
+  await expect(scannedKeys()).rejects.toThrow("gone");
 });
 
 test("an import updates a store's indexes, and stops at a taken term", async () => {

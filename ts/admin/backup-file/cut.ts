@@ -1,141 +1,88 @@
-/** Reads keyspaces so that every transaction is either included in full or not at all. */
+/** Reads keyspaces through a consistent snapshot. */
 import { RaftKVError } from "../../base/errors.ts";
-import { BACKUP_IDLE_MS_MAX } from "../../base/limits.ts";
-import type {
-  BackupSource,
-  ChunkBatch,
-  ClusterDescription,
-  Cut,
-  CutKeyspace,
-  CutSource,
-  OpenedRange,
-  Registration,
-} from "./ports.ts";
+import { SNAPSHOT_IDLE_MS_MAX } from "../../base/limits.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
+import type { BackupSource, ClusterDescription, Cut, CutKeyspace, OpenedRange } from "./ports.ts";
+import { isRetryable } from "./scan.ts";
+import type { Omission } from "./types.ts";
 
-/** Times that a backup may begin, if it keeps losing pinned shards. */
+/** Times that a reader may begin, if it keeps losing views. */
 export const CUT_ATTEMPTS = 5;
-/** A pin survives two missed renewals. */
-const RENEWAL_INTERVAL_MS: number = BACKUP_IDLE_MS_MAX / 4;
+/** A view survives two missed renewals. */
+const RENEWAL_INTERVAL_MS: number = SNAPSHOT_IDLE_MS_MAX / 4;
 
 /** The keys to read. */
 export interface CutSelection {
-  readonly cluster: ClusterDescription;
+  readonly cluster?: ClusterDescription;
   readonly keyspaces: readonly Omit<CutKeyspace, "lost">[];
   /** Shards that are not read. */
-  readonly lost: readonly {
+  readonly lost?: readonly {
     readonly keyspace: string;
     readonly start: number;
     readonly end: number;
   }[];
+  /** Whether to leave out the keyspaces that cannot be read, instead of failing. */
+  readonly allowsOmissions?: boolean;
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A pinned range cannot be reopened, because its shard has changed since the cut. */
-class PinLost extends Error {}
+/** A view cannot be opened again, because its shard has changed since the snapshot. */
+class ViewLost extends Error {}
 
 /**
- * Calls `read` with a source that holds no partial transaction. Until the cluster has enabled
- * transactions that is `source` itself. Afterwards it is a cut: all shards, pinned while no
- * transaction is in flight between them. `read` runs again if a pin is lost or if transactions are
- * enabled meanwhile.
+ * Calls `read` with a source whose ranges are all of one moment, and again with another one if a
+ * view is lost.
  *
  * @throws `BACKUP_FAILED` if every attempt was interrupted.
  */
 export async function withCut<T>(
   source: BackupSource,
-  selection: CutSelection,
-  read: (source: BackupSource) => Promise<T>,
+  { keyspaces, lost = [], allowsOmissions = false, signal }: CutSelection,
+  read: (source: BackupSource, omitted: readonly Omission[]) => Promise<T>,
 ): Promise<T> {
   const { cuts } = source;
-  const { cluster, signal } = selection;
-  if (cuts === undefined) return read(source);
-  if (!cluster.needsCut) {
-    try {
-      return await read(source);
-    } catch (error) {
-      if (!(error instanceof RaftKVError) || error.code !== "UPGRADE_REQUIRED") throw error;
-    }
-  }
+  if (cuts === undefined) return read(source, []);
+  const wanted = keyspaces.map(({ name, number, base, scope }) => ({
+    ...{ name, number, base, scope },
+    // A restore needs the IDs to tell which transactions came later.
+    isOptional: allowsOmissions && name !== TRANSACTION_IDS_KEYSPACE,
+    lost: lost.filter((it) => it.keyspace === name).map(({ start, end }) => ({ start, end })),
+  }));
   for (let attempt = 1; ; attempt++) {
     signal?.throwIfAborted();
+    const { ranges, omitted = [], ...handle } = await cuts.take(wanted);
+    // A failed renewal matters only if the view expires, which reading it reports.
+    const renew = () => void cuts.renew(handle).catch(() => undefined);
+    const renewals = setInterval(renew, RENEWAL_INTERVAL_MS).unref();
     try {
-      return await readCut(source, cuts, selection, read);
+      return await read(sourceOf(source, ranges), omitted);
     } catch (error) {
-      if (!(error instanceof PinLost)) throw error;
+      if (!(error instanceof ViewLost)) throw error;
       if (attempt < CUT_ATTEMPTS) continue;
-      throw interrupted(`${error.message} (attempt ${attempt})`, error.cause);
+      const message = `no consistent copy could be read: ${error.message} (attempt ${attempt}). Try again when the cluster is stable`;
+      throw new RaftKVError("BACKUP_FAILED", message, { cause: error.cause });
+    } finally {
+      clearInterval(renewals);
+      await cuts.release(handle).catch(() => undefined);
     }
   }
 }
 
-async function readCut<T>(
-  source: BackupSource,
-  cuts: CutSource,
-  { keyspaces, lost }: CutSelection,
-  read: (source: BackupSource) => Promise<T>,
-): Promise<T> {
-  const cut = await cuts.take(
-    keyspaces.map(({ name, number, base }) => ({
-      name,
-      number,
-      ...(base && { base }),
-      lost: lost.filter((it) => it.keyspace === name).map(({ start, end }) => ({ start, end })),
-    })),
-  );
-  const handle = { id: cut.id, nodes: cut.nodes };
-  // A failed renewal matters only if the pin expires, which reading it reports.
-  const renew = () => void cuts.renew(handle).catch(() => undefined);
-  const renewals = setInterval(renew, RENEWAL_INTERVAL_MS).unref();
-  try {
-    return await read(new PinnedSource(source, cut));
-  } finally {
-    clearInterval(renewals);
-    await cuts.release(handle).catch(() => undefined);
-  }
-}
-
-/** Serves each range of a cut once. */
-class PinnedSource implements BackupSource {
-  private readonly source: BackupSource;
-  private readonly ranges = new Map<string, OpenedRange>();
-  private readonly opened = new Set<OpenedRange>();
-  private failure: unknown;
-
-  constructor(source: BackupSource, cut: Cut) {
-    this.source = source;
-    for (const range of cut.ranges) this.ranges.set(`${range.start} ${range.keyspace}`, range);
-  }
-
-  describe(): Promise<ClusterDescription> {
-    return this.source.describe();
-  }
-
-  async open({ name }: Registration, from: number): Promise<OpenedRange> {
-    const range = this.ranges.get(`${from} ${name}`);
-    if (range === undefined) {
-      throw new RaftKVError("INTERNAL", `the cut has no range of ${name} at hash ${from}`);
-    }
-    if (this.opened.has(range)) {
-      const message = `${range.node} stopped serving its pinned copy of ${range.shard}`;
-      throw new PinLost(message, { cause: this.failure });
-    }
-    this.opened.add(range);
-    return range;
-  }
-
-  next(reading: string, pieces?: number): Promise<ChunkBatch | null> {
-    return this.source.next(reading, pieces).catch((error: unknown) => {
-      this.failure = error;
-      throw error;
-    });
-  }
-
-  close(reading: string): Promise<void> {
-    return this.source.close(reading);
-  }
-}
-
-function interrupted(reason: string, cause?: unknown): RaftKVError {
-  const message = `no consistent copy could be read: ${reason}. Try again when the cluster is stable`;
-  return new RaftKVError("BACKUP_FAILED", message, { cause });
+function sourceOf(source: BackupSource, ranges: Cut["ranges"]): BackupSource {
+  const byStart = new Map(ranges.map((range) => [`${range.start} ${range.keyspace}`, range]));
+  return {
+    describe: () => source.describe(),
+    close: (reading) => source.close(reading),
+    async open({ name }, from) {
+      const range = byStart.get(`${from} ${name}`);
+      if (range !== undefined) return range;
+      throw new RaftKVError("INTERNAL", `the snapshot has no range of ${name} at hash ${from}`);
+    },
+    next: (reading, pieces) =>
+      source.next(reading, pieces).catch((cause: unknown) => {
+        if (!isRetryable(cause)) throw cause;
+        const { node, shard } = ranges.find((it) => it.reading === reading) as OpenedRange;
+        throw new ViewLost(`${node} stopped serving its view of ${shard}`, { cause });
+      }),
+  };
 }

@@ -12,8 +12,8 @@
  */
 import { createHash } from "node:crypto";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
-import { ARGUMENT_BYTES_MAX, BACKUP_PIECE_BYTES, WRITER_BYTES_MAX } from "../../base/limits.ts";
-import type { ChunkBatch, EntryChunk } from "./ports.ts";
+import { WRITER_BYTES_MAX } from "../../base/limits.ts";
+import type { EntryChunk } from "./ports.ts";
 import type { BackupKeyspace, BackupRange } from "./types.ts";
 
 /** The version of the frames, and of manifests that 0.4.0 can restore. */
@@ -31,18 +31,6 @@ export const FRAME = { head: 1, range: 2, entries: 3, rangeEnd: 4, end: 5 } as c
 export const FRAME_HEADER_BYTES = 16;
 /** The maximum payload size. */
 export const FRAME_BYTES_MAX: number = WRITER_BYTES_MAX + 4;
-
-/** Whether a chunk must be streamed in parts. */
-export function isLargeChunk(entries: Uint8Array): boolean {
-  return entries.length + 4 > ARGUMENT_BYTES_MAX + BACKUP_PIECE_BYTES;
-}
-
-/** Whether any chunk of a batch is large. */
-export function hasLargeChunk(next: ChunkBatch | null): boolean {
-  return (
-    next !== null && [next, ...(next.further ?? [])].some(({ entries }) => isLargeChunk(entries))
-  );
-}
 
 /** Content of a file's first frame. */
 export interface FileHeader {

@@ -7,9 +7,12 @@ import { type GroupOverrides, pickOverrides } from "../../base/group-overrides.t
 import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import type { RestoreHold } from "../../cluster/directory/state.ts";
 import type { ConflictRule } from "../../shard/protocol/requests.ts";
+import type { ChangeBase, ChunkBatch, EntryChunk } from "../../shard/protocol/scan.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { IdStore } from "./id-store.ts";
 import type { BackupKeyspace, Omission, ShardPosition } from "./types.ts";
+
+export type { ChunkBatch, EntryChunk };
 
 /** The settings needed to recreate a keyspace. */
 export type KeyspaceDescription = GroupOverrides &
@@ -62,8 +65,8 @@ export interface ClusterDescription {
   readonly omitted?: readonly Omission[];
   /** Tells a CLI that no member runs 0.4.0. That of 0.5.0 saves idempotency keys only then. */
   readonly servesIds?: true;
-  /** Whether transactions are enabled, so ranges must come from a cut. */
-  readonly needsCut: boolean;
+  /** Makes the CLI of 0.5.0 take a snapshot. */
+  readonly needsCut?: boolean;
 }
 
 /** An open scan of a range in hash order, as of one index of its shard's log. */
@@ -90,35 +93,15 @@ export interface OpenedRange {
   readonly delta?: { readonly isUnchanged: boolean };
 }
 
-/** Encoded entries in the shard transfer format. */
-export interface EntryChunk {
-  readonly count: number;
-  readonly entries: Uint8Array;
-}
-
-/** A scan's next chunk, followed by `further` ones if requested. */
-export interface ChunkBatch extends EntryChunk {
-  readonly further?: readonly EntryChunk[] | undefined;
-  /** Whether this batch ends the scan. */
-  readonly isLast?: boolean | undefined;
-}
-
-/**
- * Asks for the changes since an earlier cut. A leader that does not remember it sends the whole
- * range. Either way, keys that have expired are included until they are deleted.
- */
-export interface ChangeBase {
-  /** That cut's mark, or 0 for none. */
-  readonly since: number;
-  /** The marks that the shards should go on remembering, beside that of this cut. */
-  readonly kept: readonly number[];
-}
-
 /** A keyspace to include in a cut. */
 export interface CutKeyspace extends Registration {
   readonly base?: ChangeBase | undefined;
   /** The ranges of lost shards, which are skipped. */
   readonly lost: readonly HashRange[];
+  /** The `scopeOf` the keys that will be used, if not all. A restore of others is then no obstacle. */
+  readonly scope?: string | undefined;
+  /** It is left out if it cannot be read. */
+  readonly isOptional?: boolean;
 }
 
 /** Identifies a cut, and the nodes that hold its scans. */
@@ -127,14 +110,16 @@ export interface CutHandle {
   readonly nodes: readonly number[];
 }
 
-/** Open scans that cover the selected keyspaces and hold no partial transaction. */
+/** Open scans that cover the selected keyspaces at one moment. */
 export interface Cut extends CutHandle {
   readonly ranges: readonly (OpenedRange & { readonly keyspace: string })[];
+  /** The optional keyspaces that it lacks. */
+  readonly omitted?: readonly Omission[];
 }
 
 /** Takes cuts. Their scans are read through `BackupSource.next`. */
 export interface CutSource {
-  /** Briefly pauses cross-shard transactions. @throws `NO_LEADER`, `NO_SUCH_KEYSPACE` */
+  /** Briefly pauses writes. @throws `NO_LEADER`, `NO_SUCH_KEYSPACE` */
   take(keyspaces: readonly CutKeyspace[]): Promise<Cut>;
   /** Restarts the idle timeout of all remaining scans. */
   renew(cut: CutHandle): Promise<void>;
@@ -149,12 +134,10 @@ export interface BackupSource {
   readonly ids?: IdStore;
   describe(): Promise<ClusterDescription>;
   /**
-   * Opens a scan from hash `from` to the end of the shard that owns it.
-   *
-   * @param allowsPartial - Whether the caller accepts ranges that hold parts of transactions.
-   * @throws `UPGRADE_REQUIRED` if the range must come from a cut
+   * Opens a scan from hash `from` to the end of the shard that owns it. Unless the source is a
+   * snapshot, each scan has a moment of its own, which suffices for the comparisons of a restore.
    */
-  open(keyspace: Registration, from: number, allowsPartial?: boolean): Promise<OpenedRange>;
+  open(keyspace: Registration, from: number): Promise<OpenedRange>;
   /**
    * Returns up to `pieces` chunks (default 1), or `null` at the end.
    *

@@ -1,4 +1,4 @@
-/** Reads a keyspace's current entries without a cut. */
+/** Reads the chunks and entries of scans. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { type KeyIdentity, Reader } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -7,7 +7,7 @@ import { type EntryImage, readEntry } from "../../shard/protocol/entry-codec.ts"
 import { BatchSizer } from "./batch-sizer.ts";
 import type { BackupSource, EntryChunk, OpenedRange, Registration } from "./ports.ts";
 
-/** Attempts to read a range whose stream is interrupted. */
+/** Attempts to read a range whose scan is interrupted. */
 const BACKUP_ATTEMPTS = 10;
 
 /** A part of a scan. */
@@ -18,8 +18,8 @@ export interface ScannedEntries {
 }
 
 /**
- * Yields every key of a keyspace once, shard by shard. An interrupted scan resumes after the last
- * key instead of restarting, as a backup's does, because the caller has acted on the earlier ones.
+ * Yields every key of a keyspace once, shard by shard. Unless the source is a snapshot, an
+ * interrupted scan resumes after the last key, because the caller has acted on the earlier ones.
  */
 export async function* scanEntries(
   source: BackupSource,
@@ -28,10 +28,10 @@ export async function* scanEntries(
 ): AsyncGenerator<ScannedEntries, void, undefined> {
   const position = new Position();
   for (let failures = 0; position.hash < HASH_END;) {
-    const range = await source.open(keyspace, position.hash, true);
+    const range = await source.open(keyspace, position.hash);
     let isComplete = false;
     try {
-      const end = range.overlaps ? await ownedEnd(source, keyspace, range) : range.end;
+      const { end } = range;
       for await (const chunk of fetchChunks(source, range, () => undefined, signal)) {
         const entries: EntryImage[] = [];
         for (const reader = new Reader(chunk.entries); reader.at < chunk.entries.length;) {
@@ -72,17 +72,6 @@ class Position {
   }
 }
 
-/** A shard that was recovered from before its split has stale copies of its neighbour's keys. */
-async function ownedEnd(
-  source: BackupSource,
-  keyspace: Registration,
-  { start, end }: OpenedRange,
-): Promise<number> {
-  const { keyspaces } = await source.describe();
-  const { shards = [] } = keyspaces.find(({ name }) => name === keyspace.name) ?? {};
-  return Math.min(end, shards.find((shard) => shard.start > start)?.start ?? end);
-}
-
 /** Reads an open scan to its end. */
 export async function* fetchChunks(
   source: BackupSource,
@@ -108,6 +97,6 @@ export async function* fetchChunks(
 }
 
 /** Local disk errors would recur, so they are not retried. */
-function isRetryable(error: unknown): boolean {
+export function isRetryable(error: unknown): boolean {
   return error instanceof RaftKVError && error.action === "retry" && error.code !== "BACKUP_FAILED";
 }

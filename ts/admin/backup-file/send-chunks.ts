@@ -1,5 +1,5 @@
 /** Sends the chunks of a restore or an import concurrently, with backpressure. */
-import { isLargeChunk } from "./format.ts";
+import { isLargeChunk } from "../../shard/protocol/scan.ts";
 import type { EntryChunk } from "./ports.ts";
 
 const CHUNKS_IN_FLIGHT_MAX = 4;

@@ -18,7 +18,7 @@ import {
   type PlacedReply,
   shardCommand,
 } from "../../shard/protocol/requests.ts";
-import type { CutSource, HeldKeyspace, Registration } from "../backup-file/ports.ts";
+import type { CutKeyspace, CutSource, HeldKeyspace, Registration } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
 
@@ -87,10 +87,15 @@ export function outsideRestores(
       entries()
         .map((it) => indexesOf(it).version)
         .join();
+    const isHeld = ({ name, scope }: CutKeyspace) => {
+      const { lower, upper } = blockedBy(ports, { name, blocks: scope }) ?? EVERY_KEY;
+      const blocks = ports.directory().keyspaces.get(name)?.settings.hold?.blocks;
+      return blocks?.some((it) => it.lower < upper && lower < it.upper);
+    };
     if (!ports.hasDirectory) return cuts.take(keyspaces, ...options);
     for (const deadline = new Deadline(DEFAULT_CALL_MS); ; await pause(BACKUP_OWNER_POLL_MS)) {
       signal?.throwIfAborted();
-      const [held, before] = [entries().find(({ settings }) => settings.hold?.blocks), versions()];
+      const [held, before] = [keyspaces.find(isHeld), versions()];
       if (held && deadline.isOver())
         throw callError("RESTORE_IN_PROGRESS", "not applied", { keyspace: held.name });
       if (held) continue;

@@ -5,10 +5,12 @@ import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
 import { keyspaceOfShardName } from "../../cluster/directory/state.ts";
 import { isApplicationGroup } from "../../cluster/placement/group.ts";
 import { groupById, holdersOf } from "../../cluster/placement/state.ts";
+import { SnapshotCoordinator } from "../../cluster/snapshots/coordinator.ts";
+import type { OpenedScan } from "../../cluster/snapshots/shard-scan.ts";
 import { groupOf, isSavedGroup } from "../backup-file/group-names.ts";
 import type { OpenedRange } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
-import type { OpenedScan } from "./scans.ts";
+import { findRegistered } from "./groups.ts";
 
 /**
  * Returns a shard's leader, or 0 if there is none. `ports.leader` omits leaders that lack the code,
@@ -28,6 +30,22 @@ export async function leaderOf(
   if (leader !== 0) return leader;
   const holders = holdersOf(ports.fleet(), group).filter((node) => !ports.unreachable().has(node));
   return (await ports.reports.quorumsOf(holders, [group])).get(group)?.leader ?? 0;
+}
+
+/** Connects a coordinator to the node. `work` names its purpose in errors. */
+export function coordinatorOf(ports: AdminPorts, work: "backup" | "snapshot"): SnapshotCoordinator {
+  return new SnapshotCoordinator({
+    participant: ports.snapshots,
+    fleet: () => ports.fleet(),
+    isReachable: (node) => !ports.unreachable().has(node),
+    nameOf: (node) => ports.nameOf(node),
+    entryOf: (keyspace) => {
+      ports.checkFollows();
+      return findRegistered(ports, keyspace, work);
+    },
+    leaderOf: (shard) => leaderOf(ports, shard),
+    isQueryable: (keyspace) => !isSavedGroup(keyspace) && ports.isBound(keyspace),
+  });
 }
 
 /** Describes a node's scan, under an ID that is unique in the cluster. */

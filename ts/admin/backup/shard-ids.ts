@@ -5,6 +5,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
 import { BACKUP_CALL_MS } from "../../base/limits.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
+import { callPeer } from "../../cluster/snapshots/read-views.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Host } from "../../replica/host/host.ts";
 import { ID_NAME_BYTES } from "../../shard/commands/idempotency.ts";
@@ -12,7 +13,6 @@ import { readLong, readSized } from "../../shard/format/fields.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
-import type { BackupScans } from "./scans.ts";
 
 const CALL = { list: "backup.listIds", write: "restore.writeIds" } as const;
 
@@ -38,7 +38,6 @@ interface ShardIdCallsContext {
   readonly host: Host;
   readonly calls: NodeRpc;
   readonly engine: NativeEngine;
-  readonly backupScans: BackupScans;
 }
 
 /** Serves both operations for a backup or restore on any node. Both throw `NO_LEADER`. */
@@ -57,7 +56,7 @@ export class ShardIdCalls {
 
   async list(leader: number, query: SegmentQuery): Promise<SegmentPage> {
     if (leader === this.node) return this.listLocally(query);
-    return (await this.context.backupScans.callPeer(leader, {
+    return (await callPeer(this.context.calls, leader, {
       type: CALL.list,
       query,
     })) as SegmentPage;
@@ -66,7 +65,7 @@ export class ShardIdCalls {
   /** Returns the range that the shard owned meanwhile. IDs on other keys may have been skipped. */
   async write(leader: number, group: number, ids: readonly CommandId[]): Promise<HashRange> {
     if (leader === this.node) return this.writeLocally(group, ids);
-    return (await this.context.backupScans.callPeer(leader, {
+    return (await callPeer(this.context.calls, leader, {
       type: CALL.write,
       group,
       ids: packIds(ids),

@@ -9,25 +9,35 @@ import { DIRECTORY_NAME, shardName } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import {
+  OBSTACLE,
+  ShardsUnavailable,
+  type SnapshotCoordinator,
+} from "../../cluster/snapshots/coordinator.ts";
+import {
   type BackupSource,
   type ChunkBatch,
   type ClusterDescription,
+  type Cut,
+  type CutKeyspace,
   type CutSource,
   describeKeyspace,
   type OpenedRange,
   type Registration,
   type SourceKeyspace,
 } from "../backup-file/ports.ts";
+import type { Omission } from "../backup-file/types.ts";
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { keyspaceViews } from "../status/overview.ts";
-import { CutCoordinator } from "./cut-coordinator.ts";
 import { describeGroups, findRegistered, syncFleet } from "./groups.ts";
 import { outsideRestores } from "./holds.ts";
 import { ClusterIdStore } from "./id-store.ts";
-import { leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
+import { coordinatorOf, leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
 
-/** Finds the leader of each hash range and scans it, retrying while shards or leaders change. */
+/** How long an optional keyspace must be unreadable to be left out. A failover is faster. */
+const OMISSION_WAIT_MS = 3_000;
+
+/** Takes snapshots and scans them, retrying while shards or leaders change. */
 export class ClusterSource implements BackupSource {
   readonly cuts: CutSource;
   readonly ids: ClusterIdStore;
@@ -38,7 +48,13 @@ export class ClusterSource implements BackupSource {
   constructor(ports: AdminPorts, signal?: AbortSignal) {
     this.ports = ports;
     this.signal = signal;
-    this.cuts = outsideRestores(ports, new CutCoordinator(ports, signal), signal);
+    const coordinator = coordinatorOf(ports, "backup");
+    const cuts: CutSource = {
+      take: (keyspaces) => this.take(coordinator, keyspaces),
+      renew: (handle) => coordinator.renew(handle),
+      release: (handle) => coordinator.release(handle),
+    };
+    this.cuts = outsideRestores(ports, cuts, signal);
     this.ids = new ClusterIdStore(ports, signal);
   }
 
@@ -50,12 +66,11 @@ export class ClusterSource implements BackupSource {
       ports.fleet().groups.get(DIRECTORY_NAME) === undefined ? [] : await this.describeKeyspaces();
     const { groups, omitted } = describeGroups(ports);
     const { clusterId } = ports.fleet();
-    const needsCut = await ports.mayHaveTransactions();
     return {
       clusterName: ports.clusterName,
       clusterId,
       keyspaces: [...own, ...groups],
-      needsCut,
+      needsCut: true,
       ...(omitted.length > 0 && { omitted }),
       servesIds: true,
     };
@@ -79,70 +94,119 @@ export class ClusterSource implements BackupSource {
     });
   }
 
-  async open(keyspace: Registration, from: number, allowsPartial = false): Promise<OpenedRange> {
+  async open(keyspace: Registration, from: number): Promise<OpenedRange> {
     if (!Number.isInteger(from) || from < 0 || from >= HASH_END) {
       throw new RaftKVError("INVALID_ARGUMENT", `${from} is not a valid hash`);
     }
-    const range = await this.openWithRetries(keyspace, from);
-    // Checked after the range is pinned, so it cannot hold part of a transaction.
-    if (allowsPartial || !(await this.ports.mayHaveTransactions())) return range;
-    await this.close(range.reading).catch(() => undefined);
-    const message =
-      "this cluster has enabled transactions, which a backup of one shard at a time could split: use the raft-kv CLI of the nodes' release";
-    throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
-  }
-
-  private async openWithRetries(keyspace: Registration, from: number): Promise<OpenedRange> {
     const { ports } = this;
-    const deadline = new Deadline(BACKUP_OWNER_WAIT_MS);
-    for (;;) {
+    return this.retry(async () => {
       ports.checkFollows();
       const shards = routedShards(findRegistered(ports, keyspace, "backup"));
       const shard = shards.find((known) => known.start <= from && from < known.end);
-      const name = shard?.start === from ? shard.name : shardName(keyspace.name, from);
+      if (shard === undefined) throw noLeader(keyspace, keyspace.name);
+      const range = await this.scan(keyspace, shard, from).catch((error) => {
+        // After a recovery, the directory may predate a split.
+        const { groups, lost } = ports.fleet();
+        const splitOff = groups.get(shardName(keyspace.name, from));
+        if (splitOff === undefined || splitOff.id === shard.group || lost.size === 0) throw error;
+        const other = { name: splitOff.name, group: splitOff.id };
+        return this.scan(keyspace, other, from).catch(() => Promise.reject(error));
+      });
+      // A shard that was recovered from before its split has stale copies of its neighbour's keys.
+      return { ...range, end: Math.min(range.end, shard.end) };
+    });
+  }
+
+  async next(reading: string, pieces = 1): Promise<ChunkBatch | null> {
+    return this.ports.snapshots.views.next(...parseScanId(reading), pieces);
+  }
+
+  async close(reading: string): Promise<void> {
+    await this.ports.snapshots.views.closeScan(...parseScanId(reading));
+  }
+
+  private async scan(
+    keyspace: Registration,
+    shard: { readonly name: string; readonly group: number },
+    from: number,
+  ): Promise<OpenedRange> {
+    const { ports } = this;
+    const leader = await leaderOf(ports, shard);
+    if (leader === 0) throw noLeader(keyspace, shard.name);
+    const scan = await ports.snapshots.scan(leader, shard.group, from);
+    return toOpenedRange(ports, leader, shard.name, scan);
+  }
+
+  private async take(
+    coordinator: SnapshotCoordinator,
+    keyspaces: readonly CutKeyspace[],
+  ): Promise<Cut> {
+    const omissions = new Omissions(keyspaces);
+    const { ranges, ...handle } = await this.retry(() =>
+      coordinator.openScans(omissions.remaining).catch((error: unknown) => {
+        omissions.record(error);
+        throw error;
+      }),
+    );
+    const opened = ranges.map(({ shard: { node, name, keyspace }, scan }) => {
+      return { ...toOpenedRange(this.ports, node, name, scan), keyspace };
+    });
+    return { ...handle, ranges: opened, omitted: omissions.omitted };
+  }
+
+  private async retry<T>(attempt: () => Promise<T>): Promise<T> {
+    for (const deadline = new Deadline(BACKUP_OWNER_WAIT_MS); ;) {
       try {
-        if (shard === undefined) throw noLeader(keyspace.name);
-        const range = await this.begin(shard.name, shard.group, from).catch((error) => {
-          // After a recovery, the directory may predate a split.
-          const { groups, lost } = ports.fleet();
-          const splitOff = groups.get(name);
-          if (splitOff === undefined || name === shard.name || lost.size === 0) throw error;
-          return this.begin(name, splitOff.id, from).catch(() => Promise.reject(error));
-        });
-        return { ...range, overlaps: range.end > shard.end };
+        return await attempt();
       } catch (error) {
-        const isRetryable = error instanceof RaftKVError && error.action === "retry";
-        if (!isRetryable) throw error;
-        if (deadline.isOver()) {
-          if (!ports.isBound(keyspace.name)) throw noCode(keyspace.name);
-          const message = `${name} cannot be read: ${error.message}. ${SEE_LOST_SHARD} if this persists`;
-          throw new RaftKVError(error.code, message, { shard: name, outcome: "not applied" });
-        }
+        if (!(error instanceof RaftKVError) || error.action !== "retry") throw error;
+        if (deadline.isOver()) throw this.explain(error);
       }
-      await pause(BACKUP_OWNER_POLL_MS);
+      await pause(BACKUP_OWNER_POLL_MS, this.signal);
       this.signal?.throwIfAborted();
     }
   }
 
-  async next(reading: string, pieces = 1): Promise<ChunkBatch | null> {
-    const [node, number] = parseScanId(reading);
-    return this.ports.backupScans.next(node, number, pieces);
-  }
-
-  async close(reading: string): Promise<void> {
-    const [node, number] = parseScanId(reading);
-    await this.ports.backupScans.close(node, number);
-  }
-
-  private async begin(name: string, group: number, from: number): Promise<OpenedRange> {
-    const { ports } = this;
-    const leader = await leaderOf(ports, { name, group });
-    if (leader === 0) throw noLeader(name);
-    return toOpenedRange(ports, leader, name, await ports.backupScans.begin(leader, group, from));
+  private explain({ code, keyspace, shard, message }: RaftKVError): RaftKVError {
+    if (shard !== undefined && keyspace !== undefined && !this.ports.isBound(keyspace))
+      return noCode(keyspace);
+    const advice = shard === undefined ? "Try again later" : `${SEE_LOST_SHARD} if this persists`;
+    const details = { keyspace, shard, outcome: "not applied" } as const;
+    return new RaftKVError(code, `${message}. ${advice}`, details);
   }
 }
 
-function noLeader(shard: string): RaftKVError {
-  const message = `${shard} currently has no leader`;
-  return new RaftKVError("NO_LEADER", message, { shard, outcome: "not applied" });
+/** Leaves out the optional keyspaces that stay unreadable over the attempts at a snapshot. */
+class Omissions {
+  readonly omitted: Omission[] = [];
+  remaining: readonly CutKeyspace[];
+  /** By keyspace, the time since it has been unreadable. */
+  private failing = new Map<string, Deadline>();
+
+  constructor(keyspaces: readonly CutKeyspace[]) {
+    this.remaining = keyspaces;
+  }
+
+  /** Takes the error of an attempt. */
+  record(error: unknown): void {
+    const failing = new Map<string, Deadline>();
+    for (const [{ keyspace, name }, kind] of error instanceof ShardsUnavailable
+      ? error.obstacles
+      : []) {
+      // Unless a shard is lost, a stuck transaction will finish.
+      if (kind === "stuck" && this.omitted.length === 0) continue;
+      const deadline = this.failing.get(keyspace) ?? new Deadline(OMISSION_WAIT_MS);
+      failing.set(keyspace, deadline);
+      const wanted = this.remaining.find((it) => it.name === keyspace);
+      if (!wanted?.isOptional || !deadline.isOver()) continue;
+      this.remaining = this.remaining.filter((it) => it !== wanted);
+      this.omitted.push({ name: keyspace, reason: `${name} cannot be read: ${OBSTACLE[kind]}` });
+    }
+    this.failing = failing;
+  }
+}
+
+function noLeader({ name: keyspace }: Registration, shard: string): RaftKVError {
+  const message = `${shard} cannot be read: ${OBSTACLE.leaderless}`;
+  return new RaftKVError("NO_LEADER", message, { keyspace, shard, outcome: "not applied" });
 }

@@ -55,13 +55,7 @@ export function backupRoutes(
       await source().ids.write(registration(body), unpackIds(bytes(body, "ids")));
       return {};
     }),
-    post("/v1/backup/open", async (body) => ({
-      ...(await source().open(
-        registration(body),
-        number(body, "from"),
-        body.allowsPartial === true,
-      )),
-    })),
+    post("/v1/backup/open", (body) => source().open(registration(body), number(body, "from"))),
     post("/v1/backup/cut", (body) => source().cuts.take(cutKeyspaces(body))),
     post("/v1/backup/renew", async (body) => {
       await source().cuts.renew(cutHandle(body));
@@ -170,6 +164,7 @@ function cutKeyspaces(body: Body): readonly CutKeyspace[] {
   return records(body, "keyspaces").map((keyspace) => ({
     name: text(keyspace, "name"),
     number: keyspace.number === undefined ? undefined : number(keyspace, "number"),
+    scope: keyspace.scope === undefined ? undefined : text(keyspace, "scope"),
     lost: records(keyspace, "lost").map((range) => ({
       start: hash(range, "start"),
       end: hash(range, "end"),

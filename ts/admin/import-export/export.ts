@@ -1,8 +1,12 @@
-/** Reads a keyspace through the backup interface, and formats it as JSON Lines. */
+/** Reads a keyspace through a consistent snapshot, and formats it as JSON Lines. */
 
+import type { Key } from "../../base/codec/key.ts";
+import { hasPrefix, type KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
+import { scopeOf } from "../../shard/protocol/restore-scope.ts";
+import { withCut } from "../backup-file/cut.ts";
 import type { BackupSource, Registration } from "../backup-file/ports.ts";
 import { scanEntries } from "../backup-file/scan.ts";
 import { formatRecord } from "./record.ts";
@@ -15,14 +19,35 @@ export interface ExportedLines {
   readonly done: number;
 }
 
-/** Yields every key of a keyspace once, shard by shard. */
-export async function* exportLines(
+/** Receives an export. */
+export interface ExportSink {
+  /** Resolves to `false` if it wants no more. */
+  write(lines: ExportedLines): Promise<boolean>;
+  /** Discards the lines so far, because their snapshot was lost. @throws if it cannot */
+  restart(): Promise<void>;
+}
+
+/** Writes a keyspace's keys, or those with a prefix, as they were at one moment. */
+export function exportKeyspace(
   source: BackupSource,
   keyspace: Registration,
-  signal?: AbortSignal,
-): AsyncGenerator<ExportedLines, void, undefined> {
-  for await (const { entries, done } of scanEntries(source, keyspace, signal))
-    yield { text: entries.map(lineOf).join(""), count: entries.length, done };
+  sink: ExportSink,
+  { prefix, signal }: { prefix?: KeyPrefix | undefined; signal?: AbortSignal | undefined } = {},
+): Promise<void> {
+  let hasWritten = false;
+  const keyspaces = [{ ...keyspace, scope: scopeOf(prefix) }];
+  return withCut(source, { keyspaces, signal }, async (snapshot) => {
+    if (hasWritten) await sink.restart();
+    hasWritten = false;
+    for await (const { entries, done } of scanEntries(snapshot, keyspace, signal)) {
+      const wanted = entries.filter(
+        ({ key }) => prefix === undefined || hasPrefix(key as Key, prefix),
+      );
+      hasWritten ||= wanted.length > 0;
+      if (!(await sink.write({ text: wanted.map(lineOf).join(""), count: wanted.length, done })))
+        return;
+    }
+  });
 }
 
 function lineOf(entry: EntryImage): string {

@@ -1,7 +1,7 @@
 /** Sends the reads of a snapshot to the nodes that have pinned its shards. */
 import { RaftKVError } from "../../base/errors.ts";
 import { atTickEnd } from "../../base/flow/scheduler.ts";
-import { ANSWER_BYTES } from "../../base/limits.ts";
+import { ANSWER_BYTES, SNAPSHOT_IDLE_MS_MAX } from "../../base/limits.ts";
 import type { Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 
@@ -15,8 +15,6 @@ export const SNAPSHOT_CALL = {
 
 /** The longest that a snapshot may last. */
 export const SNAPSHOT_MS_MAX = 3_600_000;
-/** A node frees the pins of a process that has neither read nor renewed them for this long. */
-export const SNAPSHOT_IDLE_MS_MAX = 30_000;
 /** Reads in one RPC. */
 export const SNAPSHOT_READS_PER_CALL_MAX = 256;
 /** RPCs in flight from one process to one node. Further reads wait, and share the next ones. */

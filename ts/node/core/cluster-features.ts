@@ -25,8 +25,6 @@ const TRANSACTIONS = FIRST_FEATURE_LEVEL;
 export interface ClusterFeaturesPorts {
   /** Reads the fleet's nodes linearizably. Only members may. */
   latestNodes(): Promise<readonly FleetNode[]>;
-  /** Reads linearizably whether transactions are enabled. Only members may. */
-  latestSwitch(): Promise<unknown>;
   isReachable(node: number): boolean;
   /** Reports that this node's copy of the fleet may be stale. */
   missed(): void;
@@ -39,7 +37,7 @@ export interface ClusterFeaturesPorts {
  * - `require` enables the level, which rules out a rollback. Only an operator, or a feature that the
  *   application uses, may call it. An optimisation waits for `LevelRaiser`.
  * - Transactions have a switch of their own, which also waits for the first use. Until then a
- *   backup needs no cut, so it survives a failover without starting over.
+ *   backup by 0.5.0 takes no snapshot.
  * - Clients announce no level. Members must keep serving those of 0.5.0.
  */
 export class ClusterFeatures {
@@ -81,20 +79,6 @@ export class ClusterFeatures {
     if (this.hasTransactions()) return;
     await this.enableOnce(TRANSACTIONS);
     this.hasConfirmedTransactions = true;
-  }
-
-  /**
-   * False only if transactions were still off when this was called. If the fleet is unavailable,
-   * they count as enabled. Only members may call this.
-   */
-  async mayHaveTransactions(): Promise<boolean> {
-    if (this.hasTransactions()) return true;
-    try {
-      return (await this.ports.latestSwitch()) === true;
-    } catch {
-      this.core.checkOpen();
-      return true;
-    }
   }
 
   /**

@@ -1,9 +1,7 @@
 /** The composition root of an active node. */
 
 import { ConflictChecks } from "../../admin/backup/conflicts.ts";
-import { CutParticipant } from "../../admin/backup/cut-participant.ts";
 import type { PointScheduler } from "../../admin/backup/point-scheduler.ts";
-import { BackupScans } from "../../admin/backup/scans.ts";
 import { ShardIdCalls } from "../../admin/backup/shard-ids.ts";
 import { ClusterConflict } from "../../admin/reports/deployment.ts";
 import { GroupSurvey } from "../../admin/reports/group-survey.ts";
@@ -57,6 +55,7 @@ import { GroupRecovery } from "../../cluster/recovery/coordinator.ts";
 import { MemoryGroupRecovery } from "../../cluster/recovery/memory-groups.ts";
 import { DiskChecks } from "../../cluster/repair/disk-checks.ts";
 import { ReplicaRepair } from "../../cluster/repair/replica-repair.ts";
+import { SnapshotParticipant } from "../../cluster/snapshots/participant.ts";
 import {
   causeOfRefusal,
   codeOfStorageFailure,
@@ -139,8 +138,7 @@ export class Core implements NodeContext, HostListener {
   /** The clients and shared processes that are connected to this member, and their calls. */
   readonly clients: ClientRegistry;
   /** Backup reads in progress on locally led shards. */
-  readonly backupScans: BackupScans;
-  readonly cuts: CutParticipant;
+  readonly snapshots: SnapshotParticipant;
   readonly conflicts: ConflictChecks;
   readonly shardIds: ShardIdCalls;
   readonly idBudget: IdBudget;
@@ -317,14 +315,12 @@ export class Core implements NodeContext, HostListener {
       details: async () => nodeDetails(this),
     });
     this.survey = new GroupSurvey(this, this.groups, this.reports);
-    this.backupScans = new BackupScans(this, identity);
-    this.cuts = new CutParticipant(this, identity.node);
+    this.snapshots = new SnapshotParticipant(this, identity);
     this.conflicts = new ConflictChecks(this, identity.node);
     this.shardIds = new ShardIdCalls(this, identity.node);
     this.recovery = new GroupRecovery(this, this.cluster, this.groups);
     this.features = new ClusterFeatures(this, {
       latestNodes: () => this.latestNodes(),
-      latestSwitch: () => this.queryFleet({ type: "transactionsEnabled" }),
       isReachable: (node) => this.controller.isReachable(node),
       missed: () => this.feed?.missed(),
     });
@@ -534,8 +530,7 @@ export class Core implements NodeContext, HostListener {
     this.controller.stop();
     this.replicaRepair.stop();
     this.diskChecks.stop();
-    this.backupScans.stop();
-    this.cuts.pins.stop();
+    this.snapshots.views.stop();
     this.spool.clear();
     this.feed?.close();
     const lastReport = this.reporter?.close();
@@ -596,7 +591,7 @@ export class Core implements NodeContext, HostListener {
     if (state === "down") {
       this.cluster.addresses.scheduleCleanup();
       this.groups.peerLost();
-      this.cuts.peerLost(node);
+      this.snapshots.peerLost(node);
     }
     if (state !== "up") this.reads.waits.wakeAll();
     this.feed?.missed();

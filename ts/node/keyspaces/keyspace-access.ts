@@ -46,7 +46,7 @@ export abstract class KeyspaceAccess {
   protected constructor(core: Core, keyspaces: LocalKeyspaces) {
     this.core = core;
     this.keyspaces = keyspaces;
-    this.snapshots = new Snapshots(core);
+    this.snapshots = new Snapshots(core, (name) => this.entry(name));
     this.bulkCommands = new BulkCommands(core, (name) => this.missing(name));
     this.pages = new KeyPages(core, (keyspace) => this.isGone(keyspace));
     this.listing = new Listing(core, this.pages, {

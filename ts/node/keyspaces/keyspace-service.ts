@@ -1,6 +1,6 @@
 /** The service that `RaftKV.init` starts. */
 import { randomUUID } from "node:crypto";
-import { CutCoordinator } from "../../admin/backup/cut-coordinator.ts";
+import { coordinatorOf } from "../../admin/backup/leaders.ts";
 import { PointScheduler } from "../../admin/backup/point-scheduler.ts";
 import type { SurveyedShard } from "../../admin/reports/shard-survey.ts";
 import type { ShardInformation } from "../../admin/types.ts";
@@ -37,6 +37,7 @@ import { WorkflowExecutor } from "../../cluster/resharding/executor.ts";
 import { TransferPauses } from "../../cluster/resharding/pauses.ts";
 import type { TransferEvent, WorkflowEvent } from "../../cluster/resharding/ports.ts";
 import { StatisticsReporter } from "../../cluster/resharding/reporter.ts";
+import { SnapshotRequests } from "../../cluster/snapshots/requests.ts";
 import { schedule } from "../../cluster/timer.ts";
 import {
   type GroupOptions,
@@ -60,7 +61,6 @@ import type { StoredOptions } from "./open-request.ts";
 import { PolicyAdoption } from "./policy-adoption.ts";
 import { ShardOptions } from "./shard-options.ts";
 import { waitForMinShards, waitUntilOnDisk, waitUntilServing } from "./shard-waits.ts";
-import { SnapshotCuts } from "./snapshot-cuts.ts";
 import { ThresholdChecks } from "./threshold-checks.ts";
 
 /** Poll interval until a keyspace appears in the local directory. */
@@ -125,9 +125,12 @@ export class KeyspaceService extends KeyspaceAccess {
     keyspaces.onShardApplied = (shard, name) => service.thresholdChecks.add(shard, name);
     core.reports.busyShards = () => service.planner?.busyShards() ?? [];
     core.reports.copyProgress = () => service.executor?.progress();
-    service.snapshots.ownCuts = new SnapshotCuts({
+    service.snapshots.requests = new SnapshotRequests({
       calls: core.calls,
-      coordinator: new CutCoordinator(new NodeAdminPorts(core, keyspaces, async () => service)),
+      coordinator: coordinatorOf(
+        new NodeAdminPorts(core, keyspaces, async () => service),
+        "snapshot",
+      ),
       entry: (name) => service.entry(name),
       catchUp: () => service.catchUp(),
     });
@@ -302,7 +305,7 @@ export class KeyspaceService extends KeyspaceAccess {
     };
     if (this.entry(name) === undefined) return remove();
     const ports = new NodeAdminPorts(core, keyspaces, async () => this);
-    await new CutCoordinator(ports).drainAndRemove(name, remove);
+    await coordinatorOf(ports, "snapshot").drainAndRemove(name, remove);
     await keyspaces.sync.spread(name);
   }
 

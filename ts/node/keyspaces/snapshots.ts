@@ -1,10 +1,9 @@
 /** The caller's side of snapshot reads. */
 
-import type { SnapshotCut } from "../../admin/backup/cut-coordinator.ts";
 import { isMemberUnavailable, RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
 import { Deadline, ENDED, pause, within, withinDeadline } from "../../base/flow/deadline.ts";
-import { CUT_PAUSE_MS } from "../../base/limits.ts";
+import { SNAPSHOT_IDLE_MS_MAX, SNAPSHOT_PAUSE_MS } from "../../base/limits.ts";
 import {
   asError,
   type CallSettings,
@@ -19,17 +18,18 @@ import { REMOTE_READS_MAX } from "../../calls/read/reads.ts";
 import {
   pinLost,
   SNAPSHOT_CALL,
-  SNAPSHOT_IDLE_MS_MAX,
   type SnapshotAnswer,
   type SnapshotRead,
   SnapshotReadQueue,
 } from "../../calls/read/snapshot-reads.ts";
 import { callWithBackpressure } from "../../calls/rpc/large-calls.ts";
+import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import type { SnapshotViews } from "../../cluster/snapshots/coordinator.ts";
+import type { SnapshotKeyspaceId, SnapshotRequests } from "../../cluster/snapshots/requests.ts";
 import type { SnapshotSettings } from "../../config/options/call-options.ts";
 import { Refusal, type Result } from "../../replica/machine/machine.ts";
 import { isBeingRestored } from "../../shard/protocol/refusals.ts";
 import type { Core } from "../core/core.ts";
-import type { SnapshotCuts, SnapshotKeyspaceId } from "./snapshot-cuts.ts";
 
 /** Unfinished snapshots of one process. */
 export const SNAPSHOTS_MAX = 10_000;
@@ -41,27 +41,29 @@ const OPEN_RETRY_MS = 20;
 /** The wait after the first run that met a restore. Each further one waits this much longer. */
 const RESTORE_WAIT_MS = 500;
 
-/** A cut, and the number of this process's snapshots that use it. */
-interface SharedCut {
-  readonly cut: Promise<SnapshotCut>;
+/** The views of a snapshot, and the number of this process's callbacks that use them. */
+interface SharedViews {
+  readonly views: Promise<SnapshotViews>;
   users: number;
   renewals?: NodeJS.Timeout;
 }
 
-/** Opens, renews and releases the cuts of a process's snapshots, and runs their callbacks. */
+/** Opens, renews and releases the views of a process's snapshots, and runs their callbacks. */
 export class Snapshots {
   /** Set on a member. */
-  ownCuts: SnapshotCuts | undefined;
+  requests: SnapshotRequests | undefined;
   private readonly core: Core;
-  /** By their keyspaces, the requests for cuts that have not been sent, and those in flight. */
-  private readonly waiting = new Map<string, SharedCut>();
+  private readonly entry: (name: string) => KeyspaceEntry | undefined;
+  /** By their keyspaces, the requests for views that have not been sent, and those in flight. */
+  private readonly waiting = new Map<string, SharedViews>();
   private readonly opening = new Map<string, Promise<unknown>>();
   private readonly queues = new Map<number, SnapshotReadQueue>();
   private running = 0;
   private reading = 0;
 
-  constructor(core: Core) {
+  constructor(core: Core, entry: Snapshots["entry"]) {
     this.core = core;
+    this.entry = entry;
   }
 
   /** Runs a callback on a snapshot, and on a new one whenever a read finds a part of it lost. */
@@ -86,7 +88,7 @@ export class Snapshots {
         const shared = this.join(keyspaces);
         let run: SnapshotRun | undefined;
         try {
-          run = new SnapshotRun(this, await inTime(shared.cut, notOpened));
+          run = new SnapshotRun(this, await inTime(shared.views, notOpened));
           const result = await inTime(run.call(callback), () => tooOld(settings.timeout));
           if (result !== LOST) return result;
           if (runs === SNAPSHOT_RUNS_MAX) throw run.loss;
@@ -104,7 +106,7 @@ export class Snapshots {
     }
   }
 
-  /** Reads a shard that a node has pinned. */
+  /** Reads a shard that a node has a view of. */
   async read(node: number, read: SnapshotRead, call: CallSettings): Promise<Result> {
     this.core.checkOpen();
     if (this.reading >= REMOTE_READS_MAX) throw overloadError("queries_in_flight", {});
@@ -123,7 +125,7 @@ export class Snapshots {
     const { core } = this;
     const local = this.localMember(node);
     try {
-      if (local !== undefined) return await local.cuts.pins.read(core.nodeId, reads);
+      if (local !== undefined) return await local.snapshots.views.read(core.nodeId, reads);
       const message = { type: SNAPSHOT_CALL.read, reads };
       return (await callWithBackpressure(core.calls, node, message, timeoutMs)) as SnapshotAnswer[];
     } catch (error) {
@@ -132,58 +134,63 @@ export class Snapshots {
     }
   }
 
-  /** Joins the next request for a cut. One that is in flight may predate the caller's writes. */
-  private join(keyspaces: readonly SnapshotKeyspaceId[]): SharedCut {
+  /** Joins the next request for views. One that is in flight may predate the caller's writes. */
+  private join(keyspaces: readonly SnapshotKeyspaceId[]): SharedViews {
     const id = keyspaces.map(({ number }) => number).join();
     const shared = this.waiting.get(id) ?? this.enqueue(id, keyspaces);
     shared.users++;
     return shared;
   }
 
-  private enqueue(id: string, keyspaces: readonly SnapshotKeyspaceId[]): SharedCut {
+  private enqueue(id: string, keyspaces: readonly SnapshotKeyspaceId[]): SharedViews {
     const { waiting, opening } = this;
     const open = async () => {
       await opening.get(id);
       waiting.delete(id);
-      const cut = await this.open(keyspaces, () => shared.users > 0);
-      const renew = () => this.tell(cut, "renew");
-      if (shared.users === 0) this.tell(cut, "release");
+      const views = await this.open(keyspaces, () => shared.users > 0);
+      const renew = () => this.tell(views, "renew");
+      if (shared.users === 0) this.tell(views, "release");
       else shared.renewals = setInterval(renew, SNAPSHOT_IDLE_MS_MAX / 6).unref();
-      return cut;
+      return views;
     };
-    const shared: SharedCut = { cut: open(), users: 0 };
+    const shared: SharedViews = { views: open(), users: 0 };
     const forget = () => opening.get(id) === opened && opening.delete(id);
-    const opened: Promise<unknown> = shared.cut.then(forget, forget);
+    const opened: Promise<unknown> = shared.views.then(forget, forget);
     waiting.set(id, shared);
     opening.set(id, opened);
     return shared;
   }
 
-  private leave(shared: SharedCut): void {
+  private leave(shared: SharedViews): void {
     if (--shared.users > 0 || shared.renewals === undefined) return;
     clearInterval(shared.renewals);
-    void shared.cut.then((cut) => this.tell(cut, "release"));
+    void shared.views.then((views) => this.tell(views, "release"));
   }
 
-  /** Asks the first member by ID for a cut, and the others in turn while it does not answer. */
+  /**
+   * Asks the leader of the first shard to coordinate, and the others in turn while it cannot. So a
+   * snapshot waits for no member that it does not need, and one of a single shard is local there.
+   */
   private async open(
     keyspaces: readonly SnapshotKeyspaceId[],
     isWanted: () => boolean,
-  ): Promise<SnapshotCut> {
+  ): Promise<SnapshotViews> {
     const { core } = this;
     const failures = new Map<number, number>();
     const rank = (node: number) =>
       (failures.get(node) ?? 0) + (core.controller.isReachable(node) ? 0 : core.fleet.nodes.size);
     for (const deadline = new Deadline(OPEN_WAIT_MS); ;) {
       core.checkOpen();
+      const group = this.entry(keyspaces[0]?.name ?? "")?.shards[0]?.group;
+      const leader = group === undefined ? 0 : await core.reads.leader(group, OWN_CALL);
       const [node = core.memberId] = [...core.fleet.nodes.keys()].sort(
-        (a, b) => rank(a) - rank(b) || a - b,
+        (a, b) => rank(a) - rank(b) || Number(b === leader) - Number(a === leader) || a - b,
       );
       try {
-        const local = node === core.nodeId ? this.ownCuts : undefined;
+        const local = node === core.nodeId ? this.requests : undefined;
         if (local !== undefined) return await local.open(keyspaces, core.nodeId);
         const message = { type: SNAPSHOT_CALL.open, keyspaces };
-        return (await core.calls.call(node, message, CUT_PAUSE_MS)) as SnapshotCut;
+        return (await core.calls.call(node, message, SNAPSHOT_PAUSE_MS)) as SnapshotViews;
       } catch (thrown) {
         core.checkOpen();
         const error = asError(thrown);
@@ -200,13 +207,13 @@ export class Snapshots {
     }
   }
 
-  /** Best effort: the pins expire otherwise. */
-  private tell({ id, nodes }: SnapshotCut, step: "renew" | "release"): void {
+  /** Best effort: the views expire otherwise. */
+  private tell({ id, nodes }: SnapshotViews, step: "renew" | "release"): void {
     const { calls, nodeId } = this.core;
     for (const node of nodes) {
       const local = this.localMember(node);
       const message = { type: SNAPSHOT_CALL[step], cut: id };
-      if (local !== undefined) local.cuts.pins[step](nodeId, id);
+      if (local !== undefined) local.snapshots.views[step](nodeId, id);
       else calls.call(node, message, totalTimeoutMs(OWN_CALL)).catch(() => undefined);
     }
   }
@@ -223,12 +230,12 @@ class SnapshotRun implements PinnedReads {
   /** Why the callback must run again. */
   loss: RaftKVError | undefined;
   private readonly snapshots: Snapshots;
-  private readonly cut: SnapshotCut;
+  private readonly views: SnapshotViews;
   private isEnded = false;
 
-  constructor(snapshots: Snapshots, cut: SnapshotCut) {
+  constructor(snapshots: Snapshots, views: SnapshotViews) {
     this.snapshots = snapshots;
-    this.cut = cut;
+    this.views = views;
   }
 
   /** After a loss the callback's outcome is void, even if it has caught the error. */
@@ -267,7 +274,7 @@ class SnapshotRun implements PinnedReads {
     call: CallSettings,
   ): Promise<Exclude<Result, Refusal>> {
     this.checkUsable();
-    const { id, ranges } = this.cut;
+    const { id, ranges } = this.views;
     const range = ranges.find((it) => it.keyspace === number && it.start <= hash && hash < it.end);
     if (range === undefined) {
       const message = `the keyspace ${keyspace} was removed during the snapshot`;

@@ -81,8 +81,7 @@ export class NodeAdminPorts implements AdminPorts {
   readonly clusterName: string;
   readonly statsInterval: number;
   readonly reports: AdminPorts["reports"];
-  readonly backupScans: AdminPorts["backupScans"];
-  readonly cuts: AdminPorts["cuts"];
+  readonly snapshots: AdminPorts["snapshots"];
   readonly conflicts: AdminPorts["conflicts"];
   readonly shardIds: AdminPorts["shardIds"];
   readonly spool: AdminPorts["spool"];
@@ -100,8 +99,7 @@ export class NodeAdminPorts implements AdminPorts {
     this.clusterName = core.settings.clusterName;
     this.statsInterval = core.settings.statsCollectionInterval;
     this.reports = core.reports;
-    this.backupScans = core.backupScans;
-    this.cuts = core.cuts;
+    this.snapshots = core.snapshots;
     this.conflicts = core.conflicts;
     this.shardIds = core.shardIds;
     this.spool = core.spool;
@@ -123,10 +121,6 @@ export class NodeAdminPorts implements AdminPorts {
 
   fleet(): FleetState {
     return this.core.fleet;
-  }
-
-  mayHaveTransactions(): Promise<boolean> {
-    return this.core.features.mayHaveTransactions();
   }
 
   enableFeatureLevel(level: number): Promise<void> {

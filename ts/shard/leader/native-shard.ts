@@ -6,7 +6,6 @@ import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
 import type {
-  ChangeQuery,
   KeyHash,
   NativeEngine,
   NativeShardInfo,
@@ -67,7 +66,6 @@ import { Subscriptions } from "./read/subscriptions.ts";
 import type { ShardContext } from "./shard-context.ts";
 import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";
 import type { ShardTransactions } from "./transactions/shard-transactions.ts";
-import { BackupReader } from "./transfer/backup-reader.ts";
 import { RangeCopy } from "./transfer/range-copy.ts";
 import type { UniqueTerms } from "./unique/unique-terms.ts";
 
@@ -589,17 +587,6 @@ export class NativeShard extends NativeMachine implements HostedShard {
 
   renewals(now: number): readonly CachedKey[] {
     return this.leaderInfo === null ? [] : this.leadership.renewals(now);
-  }
-
-  ownedEntries(from: number, query?: ChangeQuery): BackupReader | Refusal {
-    const refusal = this.outside(from);
-    if (refusal !== null) return refusal;
-    const { engine, group } = this;
-    const reading = query
-      ? engine.readChanges(group, query)
-      : engine.readShard(group, from, this.now);
-    this.gate?.expose(this.applied);
-    return reading === null ? beingMoved() : new BackupReader(reading, from);
   }
 
   previewPlace(entries: Uint8Array, rule: ConflictRule): PlacedReply | undefined {

@@ -9,6 +9,8 @@ import { writeToStdout } from "./signals.ts";
 
 /** A destination with backpressure. Its errors are `BACKUP_FAILED`. */
 export interface Output {
+  /** Whether `discard` cannot take back what was written. */
+  readonly isStream: boolean;
   write(text: string): Promise<void>;
   finish(): Promise<void>;
   /** Gives up, and removes the partial file. */
@@ -29,6 +31,7 @@ export async function openOutput(
   };
   const output = path === "-" ? STDOUT : await openFile(path, overwrite).catch(fail);
   return {
+    isStream: output.isStream,
     write: async (text) => {
       await within(output.write(text).catch(fail), undefined, signal);
       signal.throwIfAborted();
@@ -39,6 +42,7 @@ export async function openOutput(
 }
 
 const STDOUT: Output = {
+  isStream: true,
   write: writeToStdout,
   finish: async () => undefined,
   discard: async () => undefined,
@@ -50,6 +54,7 @@ async function openFile(path: string, overwrite: boolean): Promise<Output> {
     // A pipe or a device must not be replaced.
     const stream = await open(path, "w");
     return {
+      isStream: true,
       write: (text) => stream.appendFile(text),
       finish: () => stream.close(),
       discard: async () => void stream.close().catch(() => undefined),
@@ -63,6 +68,7 @@ async function openFile(path: string, overwrite: boolean): Promise<Output> {
   const partial = `${final}.partial-${randomUUID().slice(0, 8)}`;
   const file = await open(partial, "wx", PRIVATE_FILE);
   return {
+    isStream: false,
     write: (text) => file.appendFile(text),
     async finish() {
       await file.sync();

@@ -1,7 +1,6 @@
 /** The cluster interfaces of backup, restore, export and import, over HTTP. */
 
 import { randomUUID } from "node:crypto";
-import { isLargeChunk } from "../../admin/backup-file/format.ts";
 import type { IdStore } from "../../admin/backup-file/id-store.ts";
 import type {
   BackupSource,
@@ -20,6 +19,7 @@ import { chunksOf } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";
 import { packIds } from "../../shard/protocol/command-id.ts";
 import type { ConflictRule } from "../../shard/protocol/requests.ts";
+import { isLargeChunk } from "../../shard/protocol/scan.ts";
 import { CallFailed, type Connection, StaleConnection } from "./connection.ts";
 
 /** The timeout for closing a scan after an interruption. */
@@ -53,12 +53,9 @@ export class RemoteCluster implements BackupSource {
     return cluster;
   }
 
-  open(
-    { name, number }: Registration,
-    from: number,
-    allowsPartial?: boolean,
-  ): Promise<OpenedRange> {
-    return this.call("backup/open", { keyspace: name, number, from, allowsPartial });
+  open({ name, number }: Registration, from: number): Promise<OpenedRange> {
+    // A node of 0.5.0 needs `allowsPartial`.
+    return this.call("backup/open", { keyspace: name, number, from, allowsPartial: true });
   }
 
   next(reading: string, pieces = 1): Promise<ChunkBatch | null> {

@@ -1,8 +1,8 @@
 /** A restore point holds exactly the cluster's state, and uploads only what has changed. */
 import { cpSync, rmSync } from "node:fs";
 import { expect, it, vi } from "vitest";
-import { CutCoordinator } from "../../../../ts/admin/backup/cut-coordinator.ts";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
+import { SnapshotCoordinator } from "../../../../ts/cluster/snapshots/coordinator.ts";
 import { INCREMENTS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
 import { openStore, type RaftKVNode, type ValuePerKey } from "../../../../ts/index.ts";
 import { createTestCluster } from "../../../../ts/tools/testing/index.ts";
@@ -186,18 +186,18 @@ it("notices a state that was rolled back and has reached the same versions again
 it("starts over if a keyspace appears before the cut, or disappears", async () => {
   const [node, storage] = [await openNode(), newStorage()];
   await filled(node, 10);
-  const { take } = CutCoordinator.prototype;
+  const { openScans } = SnapshotCoordinator.prototype;
   const steps = [
     async () => (await node.kv.openKeyspace("docs", documents)).command(1, {}),
     () => undefined,
     () => node.kv.deregisterKeyspace("docs"),
   ];
-  using _ = vi.spyOn(CutCoordinator.prototype, "take").mockImplementation(async function (
-    this: CutCoordinator,
+  using _ = vi.spyOn(SnapshotCoordinator.prototype, "openScans").mockImplementation(async function (
+    this: SnapshotCoordinator,
     keyspaces,
   ) {
     await steps.shift()?.();
-    return take.call(this, keyspaces);
+    return openScans.call(this, keyspaces);
   });
   expect(await addPoint(node, storage)).toMatchObject({ keys: 11 });
   expect(await addPoint(node, storage)).toMatchObject({ keys: 10 });

@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { ClusterIdStore } from "../../../../ts/admin/backup/id-store.ts";
-import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../../ts/admin/backup/target.ts";
+import { SnapshotCoordinator } from "../../../../ts/cluster/snapshots/coordinator.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { expectCode } from "../support/errors.ts";
@@ -59,7 +59,7 @@ it("a signal ends a backup and a restore that wait for a shard", async () => {
   await eventually("the others to serve", () =>
     kv.openKeyspace("other", counterModule, null, ONE_SHARD).catch(() => undefined),
   );
-  using opening = vi.spyOn(ClusterSource.prototype, "open");
+  using opening = vi.spyOn(SnapshotCoordinator.prototype, "openScans");
   using placing = vi.spyOn(ClusterTarget.prototype, "place");
   using listing = vi.spyOn(ClusterIdStore.prototype, "list");
   const signalOfHold = AbortSignal.timeout(500);

@@ -1,9 +1,9 @@
 /** Snapshots across members and clients, under transactions and failures. */
 import { expect, it, onTestFinished, vi } from "vitest";
-import { CutCoordinator } from "../../../../ts/admin/backup/cut-coordinator.ts";
-import { CutParticipant } from "../../../../ts/admin/backup/cut-participant.ts";
-import { SnapshotPins } from "../../../../ts/admin/backup/snapshot-pins.ts";
 import { SNAPSHOT_CALL } from "../../../../ts/calls/read/snapshot-reads.ts";
+import { SnapshotCoordinator } from "../../../../ts/cluster/snapshots/coordinator.ts";
+import { SnapshotParticipant } from "../../../../ts/cluster/snapshots/participant.ts";
+import { ReadViews } from "../../../../ts/cluster/snapshots/read-views.ts";
 import { openStore, type RaftKVNode, type Store } from "../../../../ts/index.ts";
 import { SNAPSHOT_RUNS_MAX } from "../../../../ts/node/keyspaces/snapshots.ts";
 import { newClient, startMembers } from "../../clients/members.ts";
@@ -44,7 +44,7 @@ function totalsOf(store: Store<number>): Promise<number[]> {
 }
 
 function pinsOf(members: readonly RaftKVNode[]): number {
-  return members.reduce((sum, node) => sum + coreOf(node).cuts.pins.size, 0);
+  return members.reduce((sum, node) => sum + coreOf(node).snapshots.views.size, 0);
 }
 
 it("totals hold under transfers, and neither side starves the other", async () => {
@@ -68,9 +68,9 @@ it("never shows a write without those that were acknowledged before it", async (
   for (const [at, { name }] of shards.entries())
     await members[0]!.fleet.admin.transferLeader(name, names[at % 2]!).catch(() => undefined);
   // One member pins late, as if it were distant.
-  const { run } = CutParticipant.prototype;
-  const late = vi.spyOn(CutParticipant.prototype, "run").mockImplementation(async function (
-    this: CutParticipant,
+  const { run } = SnapshotParticipant.prototype;
+  const late = vi.spyOn(SnapshotParticipant.prototype, "run").mockImplementation(async function (
+    this: SnapshotParticipant,
     ...step
   ) {
     if (step[1] === "pinViews" && step[0] === coreOf(members[1]!).nodeId) await sleep(50);
@@ -98,7 +98,7 @@ it("never shows a write without those that were acknowledged before it", async (
 
 it("a read's timeout voids neither its snapshot nor the reads of another", async () => {
   const { member, remote } = await openBank(1);
-  const { pins } = coreOf(member).cuts;
+  const { views: pins } = coreOf(member).snapshots;
   const read = pins.read.bind(pins);
   let answer = () => {};
   const stalled = new Promise<void>((resolve) => {
@@ -138,7 +138,7 @@ it("has an acknowledged transaction, also if it includes only one of its shards"
 
 it("concurrent snapshots share cuts, but none that began before their call", async () => {
   const { stores, remote } = await openBank(1);
-  const cuts = vi.spyOn(CutCoordinator.prototype, "pinViews");
+  const cuts = vi.spyOn(SnapshotCoordinator.prototype, "openViews");
   onTestFinished(() => cuts.mockRestore());
   const reads = range(0, 400).map((at) => stores[at % 2]!.snapshot((view) => view.get(0)));
   expect(await Promise.all(reads)).toEqual(Array(400).fill(100));
@@ -169,7 +169,7 @@ it("gives up on a callback whose snapshots are always lost", async () => {
   const lose = () =>
     remote.snapshot((view) => {
       runs++;
-      coreOf(member).cuts.pins.stop();
+      coreOf(member).snapshots.views.stop();
       return view.get(0);
     });
   await expectCode(lose, "NO_LEADER");
@@ -178,16 +178,16 @@ it("gives up on a callback whose snapshots are always lost", async () => {
 
 it("frees the pins of a client that disconnects, and serves them to no other", async () => {
   const { member, members, seeds, client, remote } = await openBank(1);
-  const pin = vi.spyOn(SnapshotPins.prototype, "pin");
+  const pin = vi.spyOn(ReadViews.prototype, "openViews");
   onTestFinished(() => pin.mockRestore());
   await new Promise((started) => {
     const hold = remote.snapshot(() => new Promise(() => started(null)), { timeout: 600_000 });
     hold.catch(() => undefined);
   });
-  const [cut, [request]] = pin.mock.lastCall!;
+  const [cut, [group]] = pin.mock.lastCall!;
   const { calls } = gatewayCoreOf(await newClient(seeds));
   const ask = (message: { type: string }) => calls.call(coreOf(member).nodeId, message, 10_000);
-  const reads = [[cut, request!.group, new Uint8Array(1)]];
+  const reads = [[cut, group, new Uint8Array(1)]];
   expect(await ask({ type: SNAPSHOT_CALL.read, ...{ reads } })).toEqual(["gone"]);
   await ask({ type: SNAPSHOT_CALL.release, ...{ cut } });
   for (const type of [SNAPSHOT_CALL.read, SNAPSHOT_CALL.open, "backup.cut"])

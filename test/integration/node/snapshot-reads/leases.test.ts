@@ -8,7 +8,7 @@ import { coreOf, gatewayCoreOf, lifecycleOf } from "../support/internals.ts";
 import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 
-vi.mock("../../../../ts/calls/read/snapshot-reads.ts", async (original) => ({
+vi.mock("../../../../ts/base/limits.ts", async (original) => ({
   ...(await original<object>()),
   SNAPSHOT_IDLE_MS_MAX: 1_500,
 }));
@@ -16,17 +16,17 @@ vi.mock("../../../../ts/calls/read/snapshot-reads.ts", async (original) => ({
 it("a waiting callback renews its pins, and those of a silent client expire", async () => {
   const { member, seeds } = await startMembers(1);
   const client = await newClient(seeds);
-  const { cuts, nodeId } = coreOf(member);
-  const renew = vi.spyOn(cuts.pins, "renew");
+  const { snapshots, nodeId } = coreOf(member);
+  const renew = vi.spyOn(snapshots.views, "renew");
   await client.kv.snapshot(["counts"], () =>
     eventually("a renewal", () => renew.mock.calls.length > 0),
   );
-  await eventually("the release", () => cuts.pins.size === 0);
+  await eventually("the release", () => snapshots.views.size === 0);
   const { name, number } = lifecycleOf(member).keyspaces().get("counts");
   const open = { type: SNAPSHOT_CALL.open, keyspaces: [{ name, number }] };
   const cut = await gatewayCoreOf(client).calls.call(nodeId, open, 30_000);
   expect(cut).toMatchObject({ nodes: [nodeId] });
-  await eventually("the lease to expire", () => cuts.pins.size === 0);
+  await eventually("the lease to expire", () => snapshots.views.size === 0);
 });
 
 it("a cut that is released while it waits for its shards never pauses them", async () => {
@@ -34,8 +34,8 @@ it("a cut that is released while it waits for its shards never pauses them", asy
   await openStore({ kv: node.kv, policy: { maxShards: 1 } });
   const core = coreOf(node);
   const groups = [core.group("store_0")!.id];
-  const pausing = core.cuts.run(core.nodeId, "pause", "cut", groups, "snapshot");
-  void core.cuts.run(core.nodeId, "release", "cut");
+  const pausing = core.snapshots.run(core.nodeId, "pause", "cut", groups, "snapshot");
+  void core.snapshots.run(core.nodeId, "release", "cut");
   await expectCode(() => pausing, "NO_LEADER");
 });
 

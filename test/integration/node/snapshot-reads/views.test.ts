@@ -1,6 +1,6 @@
 /** What a snapshot's view shows on one node, and its limits. */
 import { expect, expectTypeOf, it, vi } from "vitest";
-import { SNAPSHOT_CUTS_MAX } from "../../../../ts/admin/backup/snapshot-pins.ts";
+import { HELD_SNAPSHOTS_MAX } from "../../../../ts/cluster/snapshots/read-views.ts";
 import { defineModel, type Key, openStore, type StoreSnapshot } from "../../../../ts/index.ts";
 import { SNAPSHOTS_MAX } from "../../../../ts/node/keyspaces/snapshots.ts";
 import { FOUR_SHARDS, range } from "../listing/support.ts";
@@ -55,7 +55,7 @@ it("every read of a store shows the state at the call, whatever is written meanw
     expect(view).not.toHaveProperty("set");
   });
   expect(await store.snapshot((view) => view.count())).toBe(251);
-  await eventually("the pins to be freed", () => coreOf(node).cuts.pins.size === 0);
+  await eventually("the pins to be freed", () => coreOf(node).snapshots.views.size === 0);
 });
 
 it("reads models and stores together, with their types", async () => {
@@ -208,11 +208,11 @@ it("ends with its callback, its timeout or its signal", async () => {
   };
   await expectCode(() => store.snapshot(abort, { signal: aborts.signal }), "ABORTED");
   await expect(store.snapshot(() => Promise.reject("own"))).rejects.toBe("own");
-  await eventually("the pins to be freed", () => coreOf(node).cuts.pins.size === 0);
+  await eventually("the pins to be freed", () => coreOf(node).snapshots.views.size === 0);
 });
 
 it.each([
-  { limit: "member", count: SNAPSHOT_CUTS_MAX, atOnce: 1 },
+  { limit: "member", count: HELD_SNAPSHOTS_MAX, atOnce: 1 },
   { limit: "process", count: SNAPSHOTS_MAX, atOnce: 1_000 },
 ])("refuses snapshots beyond the limit of a $limit", async ({ limit, count, atOnce }) => {
   const store = await openStore({ kv: (await openNode()).kv, policy: ONE_SHARD });

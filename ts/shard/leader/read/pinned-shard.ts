@@ -54,7 +54,8 @@ const writer = new Writer(256);
 export class PinnedShard implements ListedShard {
   readonly group: number;
   readonly range: HashRange;
-  readonly now: number;
+  /** The time at which TTLs are judged. It is set once all of the snapshot's views are open. */
+  now = 0;
   readonly indexBuilder: ListedShard["indexBuilder"] = NO_INDEX;
   readonly view: ShardView;
   private readonly source: PinnedSource;
@@ -69,11 +70,10 @@ export class PinnedShard implements ListedShard {
     findChunks: (_, ...query) => this.engine.viewChunks(this.view, ...query),
   };
 
-  constructor(engine: NativeEngine, source: PinnedSource, view: ShardView, now: number) {
+  constructor(engine: NativeEngine, source: PinnedSource, view: ShardView) {
     this.engine = engine;
     this.source = source;
     this.view = view;
-    this.now = now;
     this.group = source.group;
     this.range = { start: source.range.start, end: source.range.end };
     this.module = source.module;

@@ -256,6 +256,12 @@ export function snapshotTime(shard: ReadShard, lockWaitMs: number): MaybePromise
   return afterWrites<number | Refusal>(shard, () => true, false, settle, lockWaitMs);
 }
 
+/** Whether a write in flight may bring back a key that expires after `since` and by `now`. */
+export function mayRenew(shard: ReadShard, since: number, now: number): boolean {
+  const isDue = ({ ends }: CachedKey) => since < ends && ends <= now;
+  return shard.renewals(now).some(isDue) || shard.transactions.locks.lockedKeys(isDue).length > 0;
+}
+
 /** Adds to an empty page of an index for how long no transaction has moved its terms away. */
 function withQuietTime(
   { unique }: ReadShard,

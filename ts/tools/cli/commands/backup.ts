@@ -37,7 +37,7 @@ export const backup: CliCommand = {
   details:
     "Writes an online backup of all keyspaces to a new directory. Each shard is captured " +
     "at one point in time and includes every write acknowledged before the backup began. " +
-    "Different shards are captured at different times, but no transaction is captured in part. " +
+    "All keys are from one moment, so no transaction is captured in part. " +
     "Consensus groups are included, as group:NAME. The backup is complete once DIR has its backup.json.\n\n" +
     "DIR can be s3://BUCKET/PREFIX, also for restore. That needs the packages @aws-sdk/client-s3 " +
     "and @aws-sdk/lib-storage, and uses the AWS_* variables, such as AWS_ENDPOINT_URL.\n\n" +
