@@ -348,22 +348,22 @@ const SNAPSHOT_BUGS: readonly KnownBug[] = [
     violation: /a snapshot (holds half of|missed) t\d+/,
   },
   {
-    name: "the logs grow while a snapshot's shards are pinned",
+    name: "the logs grow while a snapshot's views are opened",
     inject: () => patch(SnapshotParticipant.prototype, "freeze", () => async () => undefined),
     violation: /a snapshot has t\d+ without its cause/,
   },
   {
-    name: "a snapshot shares a cut that began before its call",
-    inject: () => patch(Snapshots.prototype, "join", joinCutInFlight),
+    name: "a snapshot shares views that began before its call",
+    inject: () => patch(Snapshots.prototype, "join", joinViewsInFlight),
     violation: /a snapshot missed t\d+/,
   },
 ];
 
-type SharedCut = { readonly cut: Promise<unknown>; users: number };
+type SharedViews = { readonly views: Promise<unknown>; users: number };
 
-function joinCutInFlight(real: (keyspaces: unknown) => SharedCut) {
-  const inFlight = new WeakMap<Snapshots, SharedCut>();
-  return function (this: Snapshots, keyspaces: unknown): SharedCut {
+function joinViewsInFlight(real: (keyspaces: unknown) => SharedViews) {
+  const inFlight = new WeakMap<Snapshots, SharedViews>();
+  return function (this: Snapshots, keyspaces: unknown): SharedViews {
     const earlier = inFlight.get(this);
     if (earlier !== undefined) {
       earlier.users++;
@@ -372,7 +372,7 @@ function joinCutInFlight(real: (keyspaces: unknown) => SharedCut) {
     const shared = real.call(this, keyspaces);
     const forget = () => inFlight.delete(this);
     inFlight.set(this, shared);
-    shared.cut.then(forget, forget);
+    shared.views.then(forget, forget);
     return shared;
   };
 }

@@ -5,7 +5,7 @@ import {
   createStandaloneShard,
   type StandaloneShard,
 } from "../../ts/replica/addon/standalone-shard.ts";
-import type { ShardView } from "../../ts/shard/leader/read/pinned-shard.ts";
+import type { ShardView } from "../../ts/shard/leader/read/read-view.ts";
 import { nativeSettings, piecesOf } from "./engine-core.ts";
 import { NativeShardEngine } from "./native-shard-engine.ts";
 

@@ -44,7 +44,7 @@ export interface CallSettings {
   /** Internal: what is left of the total timeout, if the call has waited before its first attempt. */
   readonly leftMs?: number;
   /** Internal: sends a scan to a snapshot instead of the shards' leaders. */
-  readonly snapshot?: PinnedReads;
+  readonly snapshot?: SnapshotReads;
 }
 
 /** Shared by the many commands of one call, which are all on one keyspace. See `ManyCommands`. */
@@ -56,7 +56,7 @@ export interface Burst {
 }
 
 /** The shards that are pinned for one run of a snapshot's callback. */
-export interface PinnedReads {
+export interface SnapshotReads {
   /** Sends an encoded `ShardRead` to the pinned shard that owns a hash. */
   read(
     keyspace: { readonly name: string; readonly number: number },

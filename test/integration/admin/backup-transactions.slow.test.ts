@@ -3,8 +3,8 @@ import { readdirSync } from "node:fs";
 import { dirname } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
-import { CUT_ATTEMPTS } from "../../../ts/admin/backup-file/cut.ts";
 import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { SNAPSHOT_ATTEMPTS } from "../../../ts/admin/backup-file/snapshot.ts";
 import { SNAPSHOT_IDLE_MS_MAX } from "../../../ts/base/limits.ts";
 import { SnapshotParticipant } from "../../../ts/cluster/snapshots/participant.ts";
 import type { RaftKVNode, ValuePerKey } from "../../../ts/index.ts";
@@ -305,7 +305,7 @@ test("a backup starts over when it loses a pin, and fails if it always does", as
   using _ = beforeEachRead(losePins);
   const { message } = await expectCode(() => node.fleet.admin.backup(failing), "BACKUP_FAILED");
   expect(message).toContain("stopped serving its view of checking_0");
-  expect([losses, readdirSync(dirname(failing))]).toEqual([CUT_ATTEMPTS, []]);
+  expect([losses, readdirSync(dirname(failing))]).toEqual([SNAPSHOT_ATTEMPTS, []]);
 });
 
 test("the admin server refuses invalid snapshots, and expires abandoned ones", async () => {
@@ -325,9 +325,9 @@ test("the admin server refuses invalid snapshots, and expires abandoned ones", a
   expect(await code("renew", { id: "x", nodes: ["1"] })).toBe("INVALID_ARGUMENT");
   expect(await code("release", { nodes: [] })).toBe("INVALID_ARGUMENT");
 
-  // Abandoned cuts hold the node's four slots until they expire.
-  const { cuts } = remoteOf(node.fleet);
-  const take = () => cuts.take([{ name: "checking", lost: [] }]);
+  // Abandoned snapshots hold the node's four slots until they expire.
+  const { snapshots } = remoteOf(node.fleet);
+  const take = () => snapshots.take([{ name: "checking", lost: [] }]);
   const abandoned = await Promise.all([take(), take(), take(), take()]);
   await take();
   await expectCode(() => remoteOf(node.fleet).next(abandoned[0].ranges[0]!.reading), "NO_LEADER");

@@ -33,7 +33,7 @@ async function batchSizes(
   let [now, left] = [0, 0];
   using _ = vi.spyOn(performance, "now").mockImplementation(() => now);
   const source: BackupSource = {
-    describe: async () => ({ clusterName: "shop", clusterId: null, needsCut: false, keyspaces }),
+    describe: async () => ({ clusterName: "shop", clusterId: null, keyspaces }),
     open: async () => {
       left = PIECES;
       return { ...range, reading: "", keys: left };

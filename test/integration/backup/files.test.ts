@@ -51,7 +51,7 @@ class Shards implements BackupSource {
 
   async describe() {
     const keyspaces = KEYSPACES.map((keyspace) => ({ ...keyspace, shards: [] }));
-    return { clusterName: "shop", clusterId: "id", needsCut: false, keyspaces };
+    return { clusterName: "shop", clusterId: "id", keyspaces };
   }
 
   async open({ name: keyspace }: Registration, start: number) {

@@ -30,7 +30,7 @@ function source(mebibytes: number, onChunk: (read: number) => unknown = () => {}
   const keyspaces = [{ name: "carts", policy: { maxShards: 2 }, replicas: 1, shards: [] }];
   let [left, read] = [0, 0];
   return {
-    describe: async () => ({ clusterName: "shop", clusterId: "id", needsCut: false, keyspaces }),
+    describe: async () => ({ clusterName: "shop", clusterId: "id", keyspaces }),
     async open(_, start) {
       left = mebibytes / 2;
       const about = { shard: `carts_${start}`, node: "a", at: new Date().toISOString() };

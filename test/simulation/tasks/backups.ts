@@ -2,13 +2,13 @@
 import { isDeepStrictEqual } from "node:util";
 import { ClusterSource } from "../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { withCut } from "../../../ts/admin/backup-file/cut.ts";
 import type {
   BackupSource,
   EntryChunk,
   OpenedRange,
   Registration,
 } from "../../../ts/admin/backup-file/ports.ts";
+import { withSnapshot } from "../../../ts/admin/backup-file/snapshot.ts";
 import { Reader } from "../../../ts/base/codec/index.ts";
 import { HASH_END } from "../../../ts/base/limits.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";
@@ -121,10 +121,10 @@ export async function readBackups(
     if (found === undefined) throw new Error(`a backup does not know of ${it.name}`);
     return found;
   });
-  return withCut(source, { cluster, keyspaces, lost: [] }, async (pinned) => {
+  return withSnapshot(source, { keyspaces }, async (snapshot) => {
     const backups: Backup[] = [];
     for (const keyspace of keyspaces)
-      backups.push(await readKeyspace(tasks, site, pinned, keyspace));
+      backups.push(await readKeyspace(tasks, site, snapshot, keyspace));
     return backups;
   });
 }
@@ -150,13 +150,8 @@ async function readKeyspace(
     if (range.start !== from || range.end <= from) {
       throw new Error(`a backup asks for ${from}, and gets [${range.start}, ${range.end})`);
     }
-    try {
-      for (const piece of await read(range)) add(backup, range, piece);
-      from = range.end;
-    } catch (error) {
-      await source.close(range.reading).catch(() => undefined);
-      if (!hasCode(error, "NO_LEADER", "TIMEOUT") || !tasks.isRunning) throw error;
-    }
+    for (const piece of await read(range)) add(backup, range, piece);
+    from = range.end;
   }
   return backup;
 }

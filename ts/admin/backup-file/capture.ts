@@ -3,7 +3,6 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { HASH_END } from "../../base/limits.ts";
 import { VERSION } from "../../base/version.ts";
-import { withCut } from "./cut.ts";
 import { HASH_VERSION, type RangeContent } from "./format.ts";
 import { type LostShard, lostContent } from "./lost.ts";
 import { areIdsOutdated } from "./points/base.ts";
@@ -17,7 +16,8 @@ import {
 } from "./ports.ts";
 import { saveIds } from "./saved-ids.ts";
 import { fetchChunks } from "./scan.ts";
-import type { BackupOptions, BackupRange, Omission } from "./types.ts";
+import { withSnapshot } from "./snapshot.ts";
+import type { BackupOptions, BackupRange } from "./types.ts";
 import { type BackupWriter, describeRange, sumOf } from "./writer.ts";
 
 /** Times that a capture may begin, if keyspaces keep coming and going. */
@@ -62,15 +62,15 @@ async function captureOnce(
 ): Promise<Capture | undefined> {
   const { point, signal } = plan;
   const time = Date.now();
-  const cluster = { ...(await source.describe()), needsCut: true };
+  const cluster = await source.describe();
   const selected = plan.select(cluster);
   const lost = (await plan.lost?.(selected)) ?? [];
   const wanted = selected.map(({ name, number }) => {
     const kept = point?.bases.get(name)?.layers.map(({ mark }) => mark) ?? [];
     return { name, number, ...(point && { base: { since: kept.at(-1) ?? 0, kept } }) };
   });
-  const selection = { cluster, keyspaces: wanted, lost, signal, allowsOmissions: Boolean(point) };
-  return withCut(source, selection, async (pinned, unreadable: readonly Omission[] = []) => {
+  const selection = { keyspaces: wanted, lost, signal, allowsOmissions: Boolean(point) };
+  return withSnapshot(source, selection, async (snapshot, unreadable) => {
     const endTime = Math.max(time, Date.now());
     const numbers = new Map(selected.map(({ name, number }) => [name, number]));
     const present = plan.select(await source.describe());
@@ -78,7 +78,7 @@ async function captureOnce(
       return undefined;
     await writer.begin();
     const readable = selected.filter(({ name }) => unreadable.every((it) => it.name !== name));
-    const copier = new KeyspaceCopier({ source, pinned, writer, plan, lost, time });
+    const copier = new KeyspaceCopier({ source, snapshot, writer, plan, lost, time });
     const keyspaces: PointKeyspace[] = [];
     for (const [at, keyspace] of readable.entries())
       keyspaces.push(await copier.copy(keyspace, (part) => (at + part) / readable.length));
@@ -100,7 +100,7 @@ async function captureOnce(
 
 interface CopyContext {
   readonly source: BackupSource;
-  readonly pinned: BackupSource;
+  readonly snapshot: BackupSource;
   readonly writer: BackupWriter;
   readonly plan: CapturePlan;
   readonly lost: readonly LostShard[];
@@ -150,7 +150,7 @@ class KeyspaceCopier {
   }
 
   private async open(keyspace: SourceKeyspace, report: (hash: number) => void): Promise<Part[]> {
-    const { pinned, plan, lost } = this.context;
+    const { snapshot, plan, lost } = this.context;
     const holes = lost.filter((shard) => shard.keyspace === keyspace.name);
     const parts: Part[] = [];
     for (let from = 0; from < HASH_END; from = (parts.at(-1) as Part).range.end) {
@@ -159,34 +159,24 @@ class KeyspaceCopier {
         parts.push(lostContent({ ...hole, start: from }, plan.signal));
         continue;
       }
-      const range = await pinned.open(keyspace, from);
+      const range = await snapshot.open(keyspace, from);
       if (plan.point !== undefined && range.mark === undefined) {
         const message = "restore points need raft-kv 0.5.0 or later on every member";
         throw new RaftKVError("UPGRADE_REQUIRED", message, { outcome: "not applied" });
       }
-      parts.push({ range, chunks: this.read(keyspace, range, report) });
+      parts.push({ range, chunks: this.read(range, report) });
     }
     return parts;
   }
 
-  private async *read(
-    keyspace: SourceKeyspace,
-    range: OpenedRange,
-    report: (hash: number) => void,
-  ) {
-    const { pinned, plan } = this.context;
+  private async *read(range: OpenedRange, report: (hash: number) => void) {
+    const { snapshot, plan } = this.context;
     const before = this.readKeys;
-    try {
-      for await (const chunk of fetchChunks(pinned, range, () => undefined, plan.signal)) {
-        yield chunk;
-        this.readKeys += chunk.count;
-        const part = Math.min(1, (this.readKeys - before) / Math.max(1, range.keys));
-        report(range.start + (range.end - range.start) * part);
-      }
-    } catch (error) {
-      // A pinned range cannot be opened twice, so this makes the cut start over.
-      if ((error as RaftKVError).action === "retry") await pinned.open(keyspace, range.start);
-      throw error;
+    for await (const chunk of fetchChunks(snapshot, range, plan.signal)) {
+      yield chunk;
+      this.readKeys += chunk.count;
+      const part = Math.min(1, (this.readKeys - before) / Math.max(1, range.keys));
+      report(range.start + (range.end - range.start) * part);
     }
   }
 

@@ -66,7 +66,7 @@ export interface ClusterDescription {
   /** Tells a CLI that no member runs 0.4.0. That of 0.5.0 saves idempotency keys only then. */
   readonly servesIds?: true;
   /** Makes the CLI of 0.5.0 take a snapshot. */
-  readonly needsCut?: boolean;
+  readonly needsCut?: true;
 }
 
 /** An open scan of a range in hash order, as of one index of its shard's log. */
@@ -82,19 +82,14 @@ export interface OpenedRange {
   readonly position?: ShardPosition;
   /** Upper bound on the number of keys, or 0 if unknown. */
   readonly keys: number;
-  /**
-   * Whether the directory assigns part of the range to other shards. A shard recovered from before
-   * its split has stale copies of their keys.
-   */
-  readonly overlaps?: boolean;
-  /** Set if a `ChangeBase` was given: the name of this cut for later ones. `keys` is then exact. */
+  /** Set if a `ChangeBase` was given: the name of this snapshot for later ones. `keys` is then exact. */
   readonly mark?: number;
   /** Set if the scan has only the changes since that base. A deleted key is a tombstone. */
   readonly delta?: { readonly isUnchanged: boolean };
 }
 
-/** A keyspace to include in a cut. */
-export interface CutKeyspace extends Registration {
+/** A keyspace to include in a snapshot. */
+export interface ScannedKeyspace extends Registration {
   readonly base?: ChangeBase | undefined;
   /** The ranges of lost shards, which are skipped. */
   readonly lost: readonly HashRange[];
@@ -104,33 +99,33 @@ export interface CutKeyspace extends Registration {
   readonly isOptional?: boolean;
 }
 
-/** Identifies a cut, and the nodes that hold its scans. */
-export interface CutHandle {
+/** Identifies a snapshot, and the nodes that hold its scans. */
+export interface SnapshotHandle {
   readonly id: string;
   readonly nodes: readonly number[];
 }
 
 /** Open scans that cover the selected keyspaces at one moment. */
-export interface Cut extends CutHandle {
+export interface ScannedSnapshot extends SnapshotHandle {
   readonly ranges: readonly (OpenedRange & { readonly keyspace: string })[];
   /** The optional keyspaces that it lacks. */
   readonly omitted?: readonly Omission[];
 }
 
-/** Takes cuts. Their scans are read through `BackupSource.next`. */
-export interface CutSource {
+/** Takes snapshots. Their scans are read through `BackupSource.next`. */
+export interface SnapshotSource {
   /** Briefly pauses writes. @throws `NO_LEADER`, `NO_SUCH_KEYSPACE` */
-  take(keyspaces: readonly CutKeyspace[]): Promise<Cut>;
+  take(keyspaces: readonly ScannedKeyspace[]): Promise<ScannedSnapshot>;
   /** Restarts the idle timeout of all remaining scans. */
-  renew(cut: CutHandle): Promise<void>;
+  renew(handle: SnapshotHandle): Promise<void>;
   /** Closes all remaining scans. */
-  release(cut: CutHandle): Promise<void>;
+  release(handle: SnapshotHandle): Promise<void>;
 }
 
 /** A cluster to back up. */
 export interface BackupSource {
   /** Absent if the source's ranges are consistent with each other already. */
-  readonly cuts?: CutSource;
+  readonly snapshots?: SnapshotSource;
   readonly ids?: IdStore;
   describe(): Promise<ClusterDescription>;
   /**

@@ -32,7 +32,7 @@ export async function* scanEntries(
     let isComplete = false;
     try {
       const { end } = range;
-      for await (const chunk of fetchChunks(source, range, () => undefined, signal)) {
+      for await (const chunk of fetchChunks(source, range, signal)) {
         const entries: EntryImage[] = [];
         for (const reader = new Reader(chunk.entries); reader.at < chunk.entries.length;) {
           const entry = readEntry(reader);
@@ -76,7 +76,6 @@ class Position {
 export async function* fetchChunks(
   source: BackupSource,
   { reading }: OpenedRange,
-  reportProgress: () => void,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntryChunk, void, undefined> {
   const sizer = new BatchSizer();
@@ -89,7 +88,6 @@ export async function* fetchChunks(
     sizer.record(chunks.length, Math.max(1, performance.now() - begun));
     for (const chunk of chunks) {
       yield chunk;
-      reportProgress();
       signal?.throwIfAborted();
     }
     if (next.isLast) return;

@@ -18,7 +18,12 @@ import {
   type PlacedReply,
   shardCommand,
 } from "../../shard/protocol/requests.ts";
-import type { CutKeyspace, CutSource, HeldKeyspace, Registration } from "../backup-file/ports.ts";
+import type {
+  HeldKeyspace,
+  Registration,
+  ScannedKeyspace,
+  SnapshotSource,
+} from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
 
@@ -74,42 +79,42 @@ export async function releaseKeyspaces(
   });
 }
 
-/** Lets `cuts` take a cut only while no restore overwrites its keys, and else throw `RESTORE_IN_PROGRESS`. */
+/** Lets `snapshots` take a snapshot only while no restore overwrites its keys, and else throw `RESTORE_IN_PROGRESS`. */
 export function outsideRestores(
   ports: AdminPorts,
-  cuts: CutSource,
+  snapshots: SnapshotSource,
   signal?: AbortSignal,
-): CutSource {
-  const take: CutSource["take"] = async (keyspaces, ...options) => {
+): SnapshotSource {
+  const take: SnapshotSource["take"] = async (keyspaces, ...options) => {
     const entries = () =>
       keyspaces.flatMap(({ name }) => ports.directory().keyspaces.get(name) ?? []);
     const versions = () =>
       entries()
         .map((it) => indexesOf(it).version)
         .join();
-    const isHeld = ({ name, scope }: CutKeyspace) => {
+    const isHeld = ({ name, scope }: ScannedKeyspace) => {
       const { lower, upper } = blockedBy(ports, { name, blocks: scope }) ?? EVERY_KEY;
       const blocks = ports.directory().keyspaces.get(name)?.settings.hold?.blocks;
       return blocks?.some((it) => it.lower < upper && lower < it.upper);
     };
-    if (!ports.hasDirectory) return cuts.take(keyspaces, ...options);
+    if (!ports.hasDirectory) return snapshots.take(keyspaces, ...options);
     for (const deadline = new Deadline(DEFAULT_CALL_MS); ; await pause(BACKUP_OWNER_POLL_MS)) {
       signal?.throwIfAborted();
       const [held, before] = [keyspaces.find(isHeld), versions()];
       if (held && deadline.isOver())
         throw callError("RESTORE_IN_PROGRESS", "not applied", { keyspace: held.name });
       if (held) continue;
-      const cut = await cuts.take(keyspaces, ...options);
+      const taken = await snapshots.take(keyspaces, ...options);
       await ports.directoryCommand(emptyReport(Date.now())).catch(async (error: unknown) => {
-        await cuts.release(cut);
+        await snapshots.release(taken);
         throw error;
       });
       // A restore may have begun, and even ended. Only another one, or a new index, repeats this.
-      if (versions() === before) return cut;
-      await cuts.release(cut);
+      if (versions() === before) return taken;
+      await snapshots.release(taken);
     }
   };
-  return { take, renew: (cut) => cuts.renew(cut), release: (cut) => cuts.release(cut) };
+  return { take, renew: (it) => snapshots.renew(it), release: (it) => snapshots.release(it) };
 }
 
 function blockedBy(ports: AdminPorts, { name, blocks }: HeldKeyspace): BlockedKeys | undefined {

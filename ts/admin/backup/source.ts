@@ -17,12 +17,12 @@ import {
   type BackupSource,
   type ChunkBatch,
   type ClusterDescription,
-  type Cut,
-  type CutKeyspace,
-  type CutSource,
   describeKeyspace,
   type OpenedRange,
   type Registration,
+  type ScannedKeyspace,
+  type ScannedSnapshot,
+  type SnapshotSource,
   type SourceKeyspace,
 } from "../backup-file/ports.ts";
 import type { Omission } from "../backup-file/types.ts";
@@ -39,7 +39,7 @@ const OMISSION_WAIT_MS = 3_000;
 
 /** Takes snapshots and scans them, retrying while shards or leaders change. */
 export class ClusterSource implements BackupSource {
-  readonly cuts: CutSource;
+  readonly snapshots: SnapshotSource;
   readonly ids: ClusterIdStore;
   private readonly ports: AdminPorts;
   private readonly signal: AbortSignal | undefined;
@@ -49,12 +49,12 @@ export class ClusterSource implements BackupSource {
     this.ports = ports;
     this.signal = signal;
     const coordinator = coordinatorOf(ports, "backup");
-    const cuts: CutSource = {
+    const snapshots: SnapshotSource = {
       take: (keyspaces) => this.take(coordinator, keyspaces),
       renew: (handle) => coordinator.renew(handle),
       release: (handle) => coordinator.release(handle),
     };
-    this.cuts = outsideRestores(ports, cuts, signal);
+    this.snapshots = outsideRestores(ports, snapshots, signal);
     this.ids = new ClusterIdStore(ports, signal);
   }
 
@@ -139,8 +139,8 @@ export class ClusterSource implements BackupSource {
 
   private async take(
     coordinator: SnapshotCoordinator,
-    keyspaces: readonly CutKeyspace[],
-  ): Promise<Cut> {
+    keyspaces: readonly ScannedKeyspace[],
+  ): Promise<ScannedSnapshot> {
     const omissions = new Omissions(keyspaces);
     const { ranges, ...handle } = await this.retry(() =>
       coordinator.openScans(omissions.remaining).catch((error: unknown) => {
@@ -179,11 +179,11 @@ export class ClusterSource implements BackupSource {
 /** Leaves out the optional keyspaces that stay unreadable over the attempts at a snapshot. */
 class Omissions {
   readonly omitted: Omission[] = [];
-  remaining: readonly CutKeyspace[];
+  remaining: readonly ScannedKeyspace[];
   /** By keyspace, the time since it has been unreadable. */
   private failing = new Map<string, Deadline>();
 
-  constructor(keyspaces: readonly CutKeyspace[]) {
+  constructor(keyspaces: readonly ScannedKeyspace[]) {
     this.remaining = keyspaces;
   }
 

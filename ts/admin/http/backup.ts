@@ -13,13 +13,13 @@ import { isSavedGroup } from "../backup-file/group-names.ts";
 import type { IdQuery } from "../backup-file/id-store.ts";
 import type {
   BackupSource,
-  CutHandle,
-  CutKeyspace,
   HeldKeyspace,
   KeyspaceDescription,
   Registration,
   RestoreStep,
   RestoreTarget,
+  ScannedKeyspace,
+  SnapshotHandle,
 } from "../backup-file/ports.ts";
 import { invalidInput } from "../input.ts";
 import type { Json } from "../types.ts";
@@ -56,13 +56,13 @@ export function backupRoutes(
       return {};
     }),
     post("/v1/backup/open", (body) => source().open(registration(body), number(body, "from"))),
-    post("/v1/backup/cut", (body) => source().cuts.take(cutKeyspaces(body))),
+    post("/v1/backup/cut", (body) => source().snapshots.take(scannedKeyspaces(body))),
     post("/v1/backup/renew", async (body) => {
-      await source().cuts.renew(cutHandle(body));
+      await source().snapshots.renew(snapshotHandle(body));
       return {};
     }),
     post("/v1/backup/release", async (body) => {
-      await source().cuts.release(cutHandle(body));
+      await source().snapshots.release(snapshotHandle(body));
       return {};
     }),
     route("/v1/backup/next", async ({ body }) => ({
@@ -160,7 +160,7 @@ function registrations(body: Body): readonly HeldKeyspace[] {
   }));
 }
 
-function cutKeyspaces(body: Body): readonly CutKeyspace[] {
+function scannedKeyspaces(body: Body): readonly ScannedKeyspace[] {
   return records(body, "keyspaces").map((keyspace) => ({
     name: text(keyspace, "name"),
     number: keyspace.number === undefined ? undefined : number(keyspace, "number"),
@@ -183,7 +183,7 @@ function idQuery({ query }: Body): IdQuery {
   return { ...query, start: hash(query as Body, "start"), end: hash(query as Body, "end") };
 }
 
-function cutHandle(body: Body): CutHandle {
+function snapshotHandle(body: Body): SnapshotHandle {
   const { nodes } = body;
   if (Array.isArray(nodes) && nodes.every(Number.isSafeInteger)) {
     return { id: text(body, "id"), nodes: nodes as number[] };

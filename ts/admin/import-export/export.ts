@@ -6,9 +6,9 @@ import { RaftKVError } from "../../base/errors.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
 import { scopeOf } from "../../shard/protocol/restore-scope.ts";
-import { withCut } from "../backup-file/cut.ts";
 import type { BackupSource, Registration } from "../backup-file/ports.ts";
 import { scanEntries } from "../backup-file/scan.ts";
+import { withSnapshot } from "../backup-file/snapshot.ts";
 import { formatRecord } from "./record.ts";
 
 /** Whole lines of an export. */
@@ -36,7 +36,7 @@ export function exportKeyspace(
 ): Promise<void> {
   let hasWritten = false;
   const keyspaces = [{ ...keyspace, scope: scopeOf(prefix) }];
-  return withCut(source, { keyspaces, signal }, async (snapshot) => {
+  return withSnapshot(source, { keyspaces, signal }, async (snapshot) => {
     if (hasWritten) await sink.restart();
     hasWritten = false;
     for await (const { entries, done } of scanEntries(snapshot, keyspace, signal)) {

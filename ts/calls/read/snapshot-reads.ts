@@ -1,4 +1,4 @@
-/** Sends the reads of a snapshot to the nodes that have pinned its shards. */
+/** Sends the reads of a snapshot to the nodes that have its views. */
 import { RaftKVError } from "../../base/errors.ts";
 import { atTickEnd } from "../../base/flow/scheduler.ts";
 import { ANSWER_BYTES, SNAPSHOT_IDLE_MS_MAX } from "../../base/limits.ts";
@@ -20,10 +20,10 @@ export const SNAPSHOT_READS_PER_CALL_MAX = 256;
 /** RPCs in flight from one process to one node. Further reads wait, and share the next ones. */
 const CALLS_IN_FLIGHT_MAX = 4;
 
-/** The ID of a cut, a group that it has pinned, and an encoded `ShardRead`. */
-export type SnapshotRead = readonly [cut: string, group: number, request: Uint8Array];
+/** The ID of a snapshot, one of its groups, and an encoded `ShardRead`. */
+export type SnapshotRead = readonly [id: string, group: number, request: Uint8Array];
 
-/** The reply to a read: its result, or why the node no longer has the pin. */
+/** The reply to a read: its result, or why the node no longer has the view. */
 export type SnapshotAnswer = PackedAnswer | "gone" | "too large";
 
 /** Sends one RPC. The reply answers at least the first read, and the others in order. */
@@ -47,15 +47,15 @@ export class SnapshotReadQueue {
     this.send = send;
   }
 
-  /** @throws `NO_LEADER` if the pin is lost; `SNAPSHOT_EXPIRED` if it grew too large */
+  /** @throws `NO_LEADER` if the view is lost; `SNAPSHOT_EXPIRED` if it grew too large */
   async read(read: SnapshotRead, timeoutMs: number): Promise<Result> {
     const answer = await new Promise<SnapshotAnswer>((resolve, reject) => {
       this.queued.push({ read, timeoutMs, resolve, reject });
       if (!this.isScheduled) atTickEnd(() => this.flush());
       this.isScheduled = true;
     });
-    if (answer === "gone") throw pinLost();
-    if (answer === "too large") throw pinTooLarge();
+    if (answer === "gone") throw viewLost();
+    if (answer === "too large") throw viewTooLarge();
     return unpackAnswer(answer);
   }
 
@@ -73,7 +73,7 @@ export class SnapshotReadQueue {
     const reads = batch.map(({ read }) => read);
     this.inFlight++;
     try {
-      // Callers apply their own timeouts. This one decides that the node, and its pins, are lost.
+      // Callers apply their own timeouts. This one decides that the node, and its views, are lost.
       const timeoutMs = Math.max(SNAPSHOT_IDLE_MS_MAX, ...batch.map((it) => it.timeoutMs));
       const answers = await this.send(reads, timeoutMs);
       for (const [at, answer] of answers.entries()) batch[at]?.resolve(answer);
@@ -87,14 +87,14 @@ export class SnapshotReadQueue {
   }
 }
 
-/** The error for a pin that its node has lost. */
-export function pinLost(cause?: unknown): RaftKVError {
+/** The error for a view that its node has lost. */
+export function viewLost(cause?: unknown): RaftKVError {
   const message =
     "a member that held part of the snapshot has failed or lost its connection. Try again later";
   return new RaftKVError("NO_LEADER", message, { cause, outcome: "not applied" });
 }
 
-function pinTooLarge(): RaftKVError {
+function viewTooLarge(): RaftKVError {
   const message =
     "the snapshot was ended because the values that were overwritten since its start took more than " +
     "half of a member's memory option. Finish the callback sooner, name fewer keyspaces, or raise memory";

@@ -25,7 +25,7 @@ import type { Replica, SelfIdentity } from "../../replica/host/replica.ts";
 import { estimateResultBytes, Refusal, type Result } from "../../replica/machine/machine.ts";
 import { packAnswer } from "../../replica/machine/result.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import { PinnedShard, type ShardView } from "../../shard/leader/read/pinned-shard.ts";
+import { ReadView, type ShardView } from "../../shard/leader/read/read-view.ts";
 import { type ChunkBatch, isLargeChunk } from "../../shard/protocol/scan.ts";
 import {
   notLeader,
@@ -60,7 +60,7 @@ type NextReply = ChunkBatch | { readonly spooled: SpoolHandle } | null;
 /** This node's part of a snapshot. */
 interface HeldSnapshot {
   /** By group, with a check that the replica is undamaged. Emptied if they retain too much memory. */
-  readonly views: Map<number, { readonly shard: PinnedShard; isSound(): boolean }>;
+  readonly views: Map<number, { readonly shard: ReadView; isSound(): boolean }>;
   /** The scans that have not reached their end. */
   readonly scans: Set<ShardScan>;
   /** The leases of the processes that read it, by node ID. */
@@ -127,7 +127,7 @@ export class ReadViews {
     for (const [at, replica] of (replicas as Replica[]).entries()) {
       const [source, { quarantines }] = [replica.machine as NativeShard, replica];
       source.gate?.expose(source.applied);
-      const shard = new PinnedShard(engine, source, opened[at] as ShardView);
+      const shard = new ReadView(engine, source, opened[at] as ShardView);
       views.set(shard.group, { shard, isSound: () => replica.quarantines === quarantines });
     }
   }

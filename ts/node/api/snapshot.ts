@@ -6,7 +6,12 @@ import { Writer } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { describeInput } from "../../base/validation.ts";
 import { guardArguments, throws } from "../../calls/argument-guards.ts";
-import { type CallSettings, DEFAULT_CALL_MS, type PinnedReads, refuse } from "../../calls/call.ts";
+import {
+  type CallSettings,
+  DEFAULT_CALL_MS,
+  refuse,
+  type SnapshotReads,
+} from "../../calls/call.ts";
 import { SNAPSHOT_KEYSPACES_MAX } from "../../cluster/snapshots/requests.ts";
 import type { CallOptions, SnapshotSettings } from "../../config/options/call-options.ts";
 import { resultValue } from "../../replica/host/replica.ts";
@@ -59,7 +64,7 @@ export class Snapshot {
   private readonly pinned: ReadonlyMap<string, PinnedKeyspace>;
 
   /** @internal Created by `snapshot`. */
-  constructor(host: TransactionHost, names: readonly string[], reads: PinnedReads) {
+  constructor(host: TransactionHost, names: readonly string[], reads: SnapshotReads) {
     this.host = host;
     this.pinned = new Map(names.map((it) => [it, new PinnedKeyspace(it, host.endpoint, reads)]));
   }
@@ -125,9 +130,9 @@ guardArguments(Snapshot, "view", {
 /** Reuses a handle's validation, tracing and paging, and sends its reads to a snapshot. */
 class PinnedKeyspace extends Keyspace<Key, unknown, unknown, unknown, unknown> {
   private readonly caller: NodeOrClient;
-  private readonly reads: PinnedReads;
+  private readonly reads: SnapshotReads;
 
-  constructor(name: string, endpoint: NodeOrClient, reads: PinnedReads) {
+  constructor(name: string, endpoint: NodeOrClient, reads: SnapshotReads) {
     super(name, endpoint);
     this.caller = endpoint;
     this.reads = reads;

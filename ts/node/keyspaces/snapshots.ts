@@ -10,17 +10,17 @@ import {
   callError,
   OWN_CALL,
   overloadError,
-  type PinnedReads,
   queryError,
+  type SnapshotReads,
   totalTimeoutMs,
 } from "../../calls/call.ts";
 import { REMOTE_READS_MAX } from "../../calls/read/reads.ts";
 import {
-  pinLost,
   SNAPSHOT_CALL,
   type SnapshotAnswer,
   type SnapshotRead,
   SnapshotReadQueue,
+  viewLost,
 } from "../../calls/read/snapshot-reads.ts";
 import { callWithBackpressure } from "../../calls/rpc/large-calls.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
@@ -70,7 +70,7 @@ export class Snapshots {
   async run<T>(
     keyspaces: readonly SnapshotKeyspaceId[],
     settings: SnapshotSettings,
-    callback: (reads: PinnedReads) => T | PromiseLike<T>,
+    callback: (reads: SnapshotReads) => T | PromiseLike<T>,
   ): Promise<T> {
     if (this.running >= SNAPSHOTS_MAX) {
       const advice = `this process has ${SNAPSHOTS_MAX} unfinished snapshots. Start fewer at once`;
@@ -130,7 +130,7 @@ export class Snapshots {
       return (await callWithBackpressure(core.calls, node, message, timeoutMs)) as SnapshotAnswer[];
     } catch (error) {
       core.checkOpen();
-      throw isMemberUnavailable(error) ? pinLost(error) : error;
+      throw isMemberUnavailable(error) ? viewLost(error) : error;
     }
   }
 
@@ -226,7 +226,7 @@ export class Snapshots {
 const LOST: unique symbol = Symbol("lost");
 
 /** The reads of one run of a callback. */
-class SnapshotRun implements PinnedReads {
+class SnapshotRun implements SnapshotReads {
   /** Why the callback must run again. */
   loss: RaftKVError | undefined;
   private readonly snapshots: Snapshots;
@@ -239,7 +239,7 @@ class SnapshotRun implements PinnedReads {
   }
 
   /** After a loss the callback's outcome is void, even if it has caught the error. */
-  async call<T>(callback: (reads: PinnedReads) => T | PromiseLike<T>): Promise<T | typeof LOST> {
+  async call<T>(callback: (reads: SnapshotReads) => T | PromiseLike<T>): Promise<T | typeof LOST> {
     try {
       const result = await callback(this);
       return this.loss === undefined ? result : LOST;

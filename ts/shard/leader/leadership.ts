@@ -182,7 +182,7 @@ export class Leadership {
       // A bulk operation may be waiting for it.
       barrier: async () => void (await this.control.logAlone(() => undefined, false)),
       hasIntentBefore: (epoch) => this.transactions.hasIntentBefore(epoch),
-      isPaused: () => this.transactions.isInBackupCut,
+      isPaused: () => this.transactions.isPausedForSnapshot,
       window: () => transactionPeers.checkWindow(shard.keyspace),
       probe: (writer, insertions) => transactionPeers.probe(writer, insertions),
     });

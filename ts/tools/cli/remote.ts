@@ -6,12 +6,12 @@ import type {
   BackupSource,
   ChunkBatch,
   ClusterDescription,
-  CutSource,
   KeyspaceDescription,
   OpenedRange,
   PlacedEntries,
   Registration,
   RestoreTarget,
+  SnapshotSource,
   TargetKeyspace,
 } from "../../admin/backup-file/ports.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
@@ -29,10 +29,10 @@ const STALE_RETRIES_MAX = 8;
 
 /** A backup source and restore target backed by a node's admin server. */
 export class RemoteCluster implements BackupSource {
-  readonly cuts: CutSource = {
+  readonly snapshots: SnapshotSource = {
     take: (keyspaces) => this.call("backup/cut", { keyspaces }),
-    renew: (cut) => this.call("backup/renew", { ...cut }),
-    release: (cut) => this.call("backup/release", { ...cut }, this.cleanupSignal()),
+    renew: (handle) => this.call("backup/renew", { ...handle }),
+    release: (handle) => this.call("backup/release", { ...handle }, this.cleanupSignal()),
   };
   readonly ids: IdStore = {
     list: ({ name, number }, query) => this.call("backup/ids", { keyspace: name, number, query }),

@@ -106,9 +106,9 @@ it("a point has every write from before its time, and an earlier time excludes l
     await sleep(2);
     return { sentAt, acknowledgedAt };
   };
-  const take = source.cuts.take.bind(source.cuts);
+  const take = source.snapshots.take.bind(source.snapshots);
   let [mistakeAt, missedAt] = [0, 0];
-  vi.spyOn(source.cuts, "take").mockImplementation(async (keyspaces) => {
+  vi.spyOn(source.snapshots, "take").mockImplementation(async (keyspaces) => {
     mistakeAt = (await write("mistake")).sentAt;
     const cut = await take(keyspaces);
     missedAt = (await write("missed")).acknowledgedAt;

@@ -43,7 +43,7 @@ function totalsOf(store: Store<number>): Promise<number[]> {
   });
 }
 
-function pinsOf(members: readonly RaftKVNode[]): number {
+function viewsOf(members: readonly RaftKVNode[]): number {
   return members.reduce((sum, node) => sum + coreOf(node).snapshots.views.size, 0);
 }
 
@@ -58,7 +58,7 @@ it("totals hold under transfers, and neither side starves the other", async () =
     for (; isBusy(); snapshots++) expect(await totalsOf(store)).toEqual([TOTAL, TOTAL]);
   };
   await Promise.all(stores.flatMap((it) => [write(it), write(it), read(it), read(it)]));
-  await eventually("the pins to be freed", () => pinsOf(members) === 0);
+  await eventually("the pins to be freed", () => viewsOf(members) === 0);
 });
 
 it("never shows a write without those that were acknowledged before it", async () => {
@@ -156,7 +156,7 @@ it("runs the callback again after the failure of a member, even if it caught the
   const { members, remote } = await openBank(3);
   let runs = 0;
   const count = await remote.snapshot(async (view) => {
-    if (runs++ === 0) await members.find((node) => pinsOf([node]) > 0)!.close();
+    if (runs++ === 0) await members.find((node) => viewsOf([node]) > 0)!.close();
     return view.count({ timeout: 60_000 }).catch(() => -1);
   });
   expect(count).toBe(ACCOUNTS.length);
@@ -192,7 +192,7 @@ it("frees the pins of a client that disconnects, and serves them to no other", a
   await ask({ type: SNAPSHOT_CALL.release, ...{ cut } });
   for (const type of [SNAPSHOT_CALL.read, SNAPSHOT_CALL.open, "backup.cut"])
     await expectCode(() => ask({ type }), "INVALID_ARGUMENT");
-  expect(pinsOf(members)).toBe(1);
+  expect(viewsOf(members)).toBe(1);
   await client.close();
-  await eventually("the pins to be freed", () => pinsOf(members) === 0);
+  await eventually("the pins to be freed", () => viewsOf(members) === 0);
 });

@@ -151,8 +151,8 @@ export class ShardTransactions {
     return this.pending.size === 0 && this.context.queues.held.size === 0;
   }
 
-  /** Whether a backup has paused the shard. */
-  get isInBackupCut(): boolean {
+  /** Whether a snapshot has paused the shard. */
+  get isPausedForSnapshot(): boolean {
     return this.pauses.has("backup");
   }
 
@@ -172,7 +172,7 @@ export class ShardTransactions {
     });
   }
 
-  /** Refuses prepares and delays handoffs for a while, so that a backup can take a cut. */
+  /** Refuses prepares and delays handoffs for a while, so that a snapshot can be taken. */
   pause(milliseconds: number): Pause {
     return this.beginPause("backup", milliseconds);
   }

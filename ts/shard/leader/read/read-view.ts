@@ -1,4 +1,4 @@
-/** Answers snapshot reads from a pinned view of a shard. */
+/** Answers snapshot reads from a read view of a shard. */
 
 import {
   decodeValue,
@@ -29,7 +29,7 @@ import { checkSelection, readCount } from "./selection.ts";
 export type ShardView = Binding.NativeShardView;
 
 /** The replica that a view was taken from. It runs the queries, and is charged with their load. */
-export interface PinnedSource extends LoadCounter {
+export interface ViewSource extends LoadCounter {
   readonly keyspace: string;
   readonly group: number;
   readonly range: HashRange;
@@ -47,18 +47,18 @@ const NO_INDEX: ListedShard["indexBuilder"] = {
 const writer = new Writer(256);
 
 /**
- * A shard as it was when it was pinned, including its clock. Reads use no key cache and have no
+ * A shard as it was when the view was opened, including its clock. Reads use no key cache and have no
  * effect: they renew no TTL, fire no alarm and call no hook. A key whose alarm was due before its
  * expiry but had not fired still exists, since the alarm may postpone that.
  */
-export class PinnedShard implements ListedShard {
+export class ReadView implements ListedShard {
   readonly group: number;
   readonly range: HashRange;
   /** The time at which TTLs are judged. It is set once all of the snapshot's views are open. */
   now = 0;
   readonly indexBuilder: ListedShard["indexBuilder"] = NO_INDEX;
   readonly view: ShardView;
-  private readonly source: PinnedSource;
+  private readonly source: ViewSource;
   private readonly module: ValuePerKey;
   private readonly blocked: readonly BlockedKeys[];
   private readonly engine: NativeEngine;
@@ -70,7 +70,7 @@ export class PinnedShard implements ListedShard {
     findChunks: (_, ...query) => this.engine.viewChunks(this.view, ...query),
   };
 
-  constructor(engine: NativeEngine, source: PinnedSource, view: ShardView) {
+  constructor(engine: NativeEngine, source: ViewSource, view: ShardView) {
     this.engine = engine;
     this.source = source;
     this.view = view;

@@ -1,14 +1,15 @@
 /** Snapshots, backups and restore points show one moment, and spread no member's delay. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
-import { withCut } from "../../../../ts/admin/backup-file/cut.ts";
 import { scanEntries } from "../../../../ts/admin/backup-file/scan.ts";
+import { withSnapshot } from "../../../../ts/admin/backup-file/snapshot.ts";
 import { SnapshotParticipant } from "../../../../ts/cluster/snapshots/participant.ts";
 import { defineModel, openStore, type RaftKVNode, type Store } from "../../../../ts/index.ts";
 import { ShardTransactions } from "../../../../ts/shard/leader/transactions/shard-transactions.ts";
 import { newClient, ONE_SHARD, startMembers } from "../../clients/members.ts";
 import { FOUR_SHARDS, range } from "../listing/support.ts";
 import { coreOf, lifecycleOf } from "../support/internals.ts";
+import { counterModule } from "../support/modules.ts";
 import { openNode } from "../support/nodes.ts";
 import { waitForPlacement } from "../support/placement.ts";
 import { collect, eventually, sleep, waitForShards } from "../support/waiting.ts";
@@ -48,10 +49,15 @@ async function openShop() {
 /** Reads the first value of each store as a backup does. */
 function backUp(node: RaftKVNode, names = NAMES): Promise<unknown[]> {
   const keyspaces = names.map((name) => ({ name }));
-  return withCut(new ClusterSource(lifecycleOf(node).adminPorts()), { keyspaces }, (snapshot) =>
-    Promise.all(
-      keyspaces.map(async (it) => (await collect(scanEntries(snapshot, it)))[0]?.entries[0]?.value),
-    ),
+  return withSnapshot(
+    new ClusterSource(lifecycleOf(node).adminPorts()),
+    { keyspaces },
+    (snapshot) =>
+      Promise.all(
+        keyspaces.map(
+          async (it) => (await collect(scanEntries(snapshot, it)))[0]?.entries[0]?.value,
+        ),
+      ),
   );
 }
 
@@ -150,6 +156,24 @@ it("a pause outlasts a slow transaction while all members answer", async () => {
   });
   const [, order, payment] = await backUp(members[0]);
   expect(order).toBe(payment);
+});
+
+it("a restore point leaves out a keyspace whose shard is lost, and no other", async () => {
+  const { members, pay } = await openShop();
+  const [first, second, third] = members;
+  for (const { kv } of members)
+    await kv.openKeyspace("single", counterModule, null, ONE_SHARD, { replicas: 1 });
+  await waitForPlacement(members);
+  const { leader } = (await first.kv.shards("single"))[0]!;
+  const lost = members.find((it) => coreOf(it).nodeName === leader)!;
+  await lost.close();
+  await pay();
+  const source = new ClusterSource(lifecycleOf(lost === second ? third : second).adminPorts());
+  const keyspaces = [...NAMES, "single"].map((name) => ({ name }));
+  const selection = { keyspaces, allowsOmissions: true };
+  expect(await withSnapshot(source, selection, async (_, omitted) => omitted)).toEqual([
+    { name: "single", reason: "single_0 cannot be read: it has no leader" },
+  ]);
 });
 
 it("a snapshot that ends leaves the logs held for another", async () => {

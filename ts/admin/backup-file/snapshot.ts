@@ -2,19 +2,18 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { SNAPSHOT_IDLE_MS_MAX } from "../../base/limits.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
-import type { BackupSource, ClusterDescription, Cut, CutKeyspace, OpenedRange } from "./ports.ts";
+import type { BackupSource, OpenedRange, ScannedKeyspace, ScannedSnapshot } from "./ports.ts";
 import { isRetryable } from "./scan.ts";
 import type { Omission } from "./types.ts";
 
 /** Times that a reader may begin, if it keeps losing views. */
-export const CUT_ATTEMPTS = 5;
+export const SNAPSHOT_ATTEMPTS = 5;
 /** A view survives two missed renewals. */
 const RENEWAL_INTERVAL_MS: number = SNAPSHOT_IDLE_MS_MAX / 4;
 
 /** The keys to read. */
-export interface CutSelection {
-  readonly cluster?: ClusterDescription;
-  readonly keyspaces: readonly Omit<CutKeyspace, "lost">[];
+export interface SnapshotSelection {
+  readonly keyspaces: readonly Omit<ScannedKeyspace, "lost">[];
   /** Shards that are not read. */
   readonly lost?: readonly {
     readonly keyspace: string;
@@ -35,13 +34,13 @@ class ViewLost extends Error {}
  *
  * @throws `BACKUP_FAILED` if every attempt was interrupted.
  */
-export async function withCut<T>(
+export async function withSnapshot<T>(
   source: BackupSource,
-  { keyspaces, lost = [], allowsOmissions = false, signal }: CutSelection,
+  { keyspaces, lost = [], allowsOmissions = false, signal }: SnapshotSelection,
   read: (source: BackupSource, omitted: readonly Omission[]) => Promise<T>,
 ): Promise<T> {
-  const { cuts } = source;
-  if (cuts === undefined) return read(source, []);
+  const { snapshots } = source;
+  if (snapshots === undefined) return read(source, []);
   const wanted = keyspaces.map(({ name, number, base, scope }) => ({
     ...{ name, number, base, scope },
     // A restore needs the IDs to tell which transactions came later.
@@ -50,25 +49,25 @@ export async function withCut<T>(
   }));
   for (let attempt = 1; ; attempt++) {
     signal?.throwIfAborted();
-    const { ranges, omitted = [], ...handle } = await cuts.take(wanted);
+    const { ranges, omitted = [], ...handle } = await snapshots.take(wanted);
     // A failed renewal matters only if the view expires, which reading it reports.
-    const renew = () => void cuts.renew(handle).catch(() => undefined);
+    const renew = () => void snapshots.renew(handle).catch(() => undefined);
     const renewals = setInterval(renew, RENEWAL_INTERVAL_MS).unref();
     try {
       return await read(sourceOf(source, ranges), omitted);
     } catch (error) {
       if (!(error instanceof ViewLost)) throw error;
-      if (attempt < CUT_ATTEMPTS) continue;
+      if (attempt < SNAPSHOT_ATTEMPTS) continue;
       const message = `no consistent copy could be read: ${error.message} (attempt ${attempt}). Try again when the cluster is stable`;
       throw new RaftKVError("BACKUP_FAILED", message, { cause: error.cause });
     } finally {
       clearInterval(renewals);
-      await cuts.release(handle).catch(() => undefined);
+      await snapshots.release(handle).catch(() => undefined);
     }
   }
 }
 
-function sourceOf(source: BackupSource, ranges: Cut["ranges"]): BackupSource {
+function sourceOf(source: BackupSource, ranges: ScannedSnapshot["ranges"]): BackupSource {
   const byStart = new Map(ranges.map((range) => [`${range.start} ${range.keyspace}`, range]));
   return {
     describe: () => source.describe(),
