@@ -38,6 +38,7 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
       testTimeout: HANGS_AFTER_MS,
       hookTimeout: HANGS_AFTER_MS,
       setupFiles: [
+        "test/compile-cache.ts",
         "test/property-seed.ts",
         "test/timer-warnings.ts",
         ...(process.env.RAFT_KV_TEST_STALLS ? ["test/stalls.ts"] : []),

@@ -59,7 +59,9 @@ async function testTypeScript(patterns, suite) {
   try {
     const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${report}`];
     const vitest = join(ROOT, "node_modules/.bin/vitest");
-    const env = { ...process.env, RAFT_KV_TEST_SUITE: suite };
+    // Most files get a new process, which would spend a third of its start on compiling.
+    const cache = join(folder, "compile-cache");
+    const env = { ...process.env, RAFT_KV_TEST_SUITE: suite, NODE_COMPILE_CACHE: cache };
     const { code } = await attempt(vitest, ["run", ...reporters, ...patterns], { env });
     const { numPassedTests: passed = 0, testResults = [] } = existsSync(report)
       ? JSON.parse(readFileSync(report, "utf8"))
