@@ -380,9 +380,11 @@ it.each<RestoreOptions>([{}, { overwrite: true }])(
     await feed("lost");
     await feed("both", "lost too");
     await kv.deregisterKeyspace(name);
+    const planned = await fleet.admin.restore(directory, { ...options, dryRun: true });
     const usage = await open();
     await feed("both", "kept");
-    await fleet.admin.restore(directory, options);
+    const { ids } = await fleet.admin.restore(directory, options);
+    expect([planned.ids, ids]).toMatchObject([{ forgotten: 2 }, { forgotten: 2 }]);
     // The saved transaction is later than this backup, but its write is in place again.
     await fleet.admin.restore(empty, options);
     await Promise.all([
@@ -416,7 +418,7 @@ it("asks what exact means for a newer keyspace, and for one that the backup lack
 
   const backup = await openBackup(directory);
   await backup.close();
-  const omitted = [{ name: "refunds", reason: "it had no leader" }];
+  const omitted = [{ name: "refunds", reason: "it had no leader", lastTime: "2026-11-25" }];
   const plan = (options: RestoreOptions) =>
     planRestore(
       { ...backup, view: { ...backup.view, omitted } },
@@ -424,7 +426,9 @@ it("asks what exact means for a newer keyspace, and for one that the backup lack
       options,
     );
   expect((await plan({})).shown.omitted).toEqual(omitted);
-  await expect(plan({ overwrite: true })).rejects.toMatchObject(refused("lacks refunds .it had"));
+  await expect(plan({ overwrite: true })).rejects.toMatchObject(
+    refused("lacks refunds .it had .* point of 2026"),
+  );
   await expect(
     plan({ overwrite: true, exact: true, keyspaces: ["refunds"] }),
   ).rejects.toMatchObject(refused("lacks refunds", "NO_SUCH_KEYSPACE"));

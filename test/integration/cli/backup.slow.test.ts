@@ -154,7 +154,7 @@ test("all output about a backup mentions its lost shard", async () => {
     said,
   );
   expect((await run("backup", "--status", rest)).output).toContain(said);
-  expect((await run("restore", rest, "--yes")).output).toContain("lacks kv_0: the shard was lost");
+  expect((await run("restore", rest, "--yes")).output).toContain("lacks kv_0 (the shard was lost");
   expect((await run("backup", scratchDirectory(), "--lost", "kv_0")).output).toContain(
     "none of its keys",
   );

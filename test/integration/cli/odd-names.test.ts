@@ -111,6 +111,7 @@ test("a backup restores keyspaces, groups and keys of any name", async () => {
   const { kv } = node;
   await kv.commandOnAllKeysInShard("constructor_0", "changed");
   const restored = await raftKv(["restore", directory, "--overwrite", "--yes", ...connect]);
-  expect([restored.errors, linesOf(restored.output).length]).toEqual(["", rows + 1]);
+  // The heading, the two clusters and the result.
+  expect([restored.errors, linesOf(restored.output).length]).toEqual(["", rows + 4]);
   for (const key of ODD_KEYS) expect(await kv.query("constructor", key, "get")).toBe(key);
 });

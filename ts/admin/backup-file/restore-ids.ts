@@ -84,6 +84,8 @@ export class IdRestore {
   private readonly options: RestoreOptions;
   private readonly pairs: readonly RestoredPair[];
   private readonly affected = new Map<string, Affected>();
+  /** The names of those, and of the keyspaces that only a dry run has yet to create. */
+  private readonly comparable = new Set<string>();
   /** Encoded pages of `LaterTransaction`s, which take much less memory than decoded ones. */
   private readonly transactions: Uint8Array[] = [];
   private transactionIds: Registration | undefined;
@@ -108,6 +110,7 @@ export class IdRestore {
       const { ranges } = sides.saved;
       const isComplete =
         ranges.some((it) => it.position) && ranges.every((it) => it.position ?? it.lost);
+      if (isComplete) this.comparable.add(sides.name);
       if (into === undefined || !isComplete) continue;
       const keys = new RestoredKeys(sides, into, target);
       affected.set(into.name, {
@@ -185,6 +188,10 @@ export class IdRestore {
     return this.pairs.some(({ sides }) => sides.name === keyspace && sides.isSelected(key));
   }
 
+  private isComparable(it: RecordedKey): boolean {
+    return this.comparable.has(it[0]) && this.isSelected(it);
+  }
+
   private hasSavedState(it: RecordedKey): boolean {
     return this.isSelected(it) && this.affected.get(it[0])?.keys.isKept(it[1]) !== true;
   }
@@ -227,10 +234,8 @@ export class IdRestore {
       }
     const on = (test: IsUndone) => (it: RecordedKey) => {
       const keys = affected.get(it[0])?.keys;
-      if (keys === undefined) return false;
-      return (
-        test(keys, it[1]) || (test === IS_RESTORED && this.isRemoved(it) && this.isSelected(it))
-      );
+      if (keys !== undefined && test(keys, it[1])) return true;
+      return test === IS_RESTORED && this.isComparable(it) && this.isRemoved(it);
     };
     const isAffected = ([, written, read]: LaterTransaction, test: IsUndone) =>
       [...written, ...read].some(on(test));
@@ -279,9 +284,10 @@ export class IdRestore {
   /** Reads the saved and the current records once for each part of the saved IDs that fits in memory. */
   private async collectTransactions(): Promise<void> {
     const { transactionIds, savedTransactions, affected } = this;
-    if (transactionIds === undefined || affected.size === 0) return;
+    if (transactionIds === undefined || this.comparable.size === 0) return;
     if (savedTransactions?.ranges.some(({ lost }) => lost)) return;
-    const consider = ([keyspace, key]: RecordedKey) => affected.get(keyspace)?.keys.consider(key);
+    const consider = (it: RecordedKey) =>
+      affected.get(it[0])?.keys.consider(it[1]) ?? this.isComparable(it);
     for (const isInPart of partsFor(savedTransactions?.keys ?? 0)) {
       const saved = new DigestSet();
       for await (const chunk of savedTransactions ? this.backup.chunks(savedTransactions) : [])

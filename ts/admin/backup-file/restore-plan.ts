@@ -133,9 +133,10 @@ function withEmpty(backup: OpenedBackup, newer: readonly SourceKeyspace[]): Open
 
 function select(view: BackupView, options: RestoreOptions): readonly BackupKeyspace[] {
   const { keyspaces, prefix, as, exact } = options;
-  for (const { name, reason } of view.omitted ?? []) {
+  for (const omission of view.omitted ?? []) {
+    const { name } = omission;
     if (!keyspaces?.includes(name)) continue;
-    const message = `the backup of ${view.startedAt} lacks ${name} (${reason}). Use an earlier one, or leave it out`;
+    const message = `the backup of ${view.startedAt} lacks ${describeOmission(omission)}. Use an earlier one, or leave it out`;
     throw new RaftKVError("NO_SUCH_KEYSPACE", message, { keyspace: name, outcome: "not applied" });
   }
   const wanted = selectKeyspaces(view.keyspaces, keyspaces, "the backup").filter(isData);
@@ -184,7 +185,7 @@ function checkComplete(
 ): void {
   const lacking = omitted.filter(({ name }) => current.has(name));
   if (lacking.length === 0) return;
-  const names = lacking.map(({ name, reason }) => `${name} (${reason})`).join(", ");
+  const names = lacking.map(describeOmission).join(", ");
   throw refusal(
     `the backup of ${startedAt} lacks ${names}. Use an earlier one, or select the keyspaces ${restored} to restore only those`,
   );
@@ -245,6 +246,11 @@ function whyNotSelected(
   if (prefix !== undefined && builtIn?.kind === "a queue")
     return { name, reason: "a queue keeps its jobs, also those about the restored keys" };
   return { name, reason: known.has(name) ? "not selected" : "not in the backup" };
+}
+
+/** Names what a backup lacks, why, and where to find it. */
+export function describeOmission({ name, reason, lastTime }: Omission): string {
+  return `${name} (${reason}${lastTime === undefined ? "" : `; the point of ${lastTime} has it`})`;
 }
 
 function lostShardsOf({ ranges }: BackupKeyspace): Omission[] {

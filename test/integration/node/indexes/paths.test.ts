@@ -90,6 +90,7 @@ it("restores them unless a unique index is enforced, and reports them", async ()
 
   await kv.dropIndex("store", "email");
   await fleet.admin.restore(directory);
+  await kv.createIndex("store", "email", UNIQUE);
   const reported = { invalid: 1, invalidKeys: ["ada"], isReady: true };
   expect(await kv.listIndexes("store")).toMatchObject([reported]);
 });

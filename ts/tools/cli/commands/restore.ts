@@ -6,6 +6,7 @@ import {
   type ReviewPlan,
   restoreBackup,
 } from "../../../admin/backup-file/restore.ts";
+import { describeOmission } from "../../../admin/backup-file/restore-plan.ts";
 import type {
   RestoredIds,
   RestoredKeyspace,
@@ -125,7 +126,7 @@ function showPlan(screen: Screen, plan: Parameters<ReviewPlan>[0]): void {
   screen.line(
     `into  ${from.id === into.id ? "the same cluster" : `cluster ${into.name} (${into.id})`}`,
   );
-  for (const { name, reason } of omitted) warn(screen, `the backup lacks ${name}: ${reason}`);
+  for (const it of omitted) warn(screen, `the backup lacks ${describeOmission(it)}`);
   for (const [reason, all] of Map.groupBy(leftAlone, (it) => it.reason))
     screen.line(`left alone: ${all.map(({ name }) => name).join(", ")} (${reason})`);
 }
