@@ -65,7 +65,8 @@ export function restorePointPorts(
       withStorage((it) => readLast(it, point, signal).catch(ignoreDamage)).then(Boolean),
     isOnlyWriter: () =>
       core.storageFailure === undefined &&
-      core.fleet.nodes.keys().every((id) => id === core.nodeId),
+      core.fleet.nodes.size === 1 &&
+      core.fleet.nodes.has(core.nodeId),
     async write(options) {
       const source = new ClusterSource(admin, options.signal);
       const result = await withStorage((it) => writePoint(source, it, history(), options));
