@@ -1,0 +1,82 @@
+/** Restore points leave out the keyspaces that they cannot read, and say so. */
+import { expect, it } from "vitest";
+import { listPoints } from "../../../../ts/admin/backup-file/points/catalog.ts";
+import { expirePoints } from "../../../../ts/admin/backup-file/points/expire.ts";
+import { openStore } from "../../../../ts/index.ts";
+import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
+import { raftKv } from "../../cli/support.ts";
+import { metricOf } from "../../node/support/metrics.ts";
+import { counterModule } from "../../node/support/modules.ts";
+import { openNode, scratchDirectory } from "../../node/support/nodes.ts";
+import { collect, eventually, sleep } from "../../node/support/waiting.ts";
+import { addPoint, contentOf, newStorage } from "./support.ts";
+
+it("the last point with a keyspace that nobody opens stays until the keyspace is back", async () => {
+  const [dataDir, storage] = [scratchDirectory(), newStorage()];
+  const before = await openNode({ dataDir });
+  await before.kv.openKeyspace("retired", counterModule);
+  await (await openStore({ kv: before.kv })).set("release", 1);
+  await addPoint(before, storage);
+  const whole = await addPoint(before, storage);
+  const content = await contentOf(storage.location);
+  await before.close();
+
+  const node = await openNode({ dataDir });
+  await (await openStore({ kv: node.kv })).set("release", 2);
+  await addPoint(node, storage);
+  const partial = await addPoint(node, storage);
+  const lastTime = new Date(whole.time).toISOString();
+  expect(await node.fleet.admin.backupStatus(storage.location)).toMatchObject({
+    keyspaces: [{ name: "store" }],
+    omitted: [{ name: "retired", lastTime }],
+  });
+  const { output } = await raftKv(["restore-points", storage.location]);
+  expect(output).toMatch(/KIND +LACKS\n(.*\n){3}.* retired\n$/);
+
+  let now = Date.now();
+  const expire = async () => {
+    for (let run = 0; run < 2; run++) {
+      now += 60_000;
+      await expirePoints(storage, { series: whole.clusterId, keepMs: 1, now });
+    }
+    return listPoints(storage);
+  };
+  expect(await expire()).toEqual([whole, { ...partial, omitted: ["retired"] }]);
+  expect(await contentOf(storage.location, { time: whole.time })).toEqual(content);
+
+  await node.kv.openKeyspace("retired", counterModule);
+  const again = await addPoint(node, storage);
+  expect(await expire()).toEqual([again]);
+  const names = (await collect(storage.list(""))).map(({ name }) => name);
+  expect(names.filter((name) => /000000000[1-4]\.json|kept|data\/0+[12]-/.test(name))).toEqual([]);
+});
+
+it("a lost shard stops only its own keyspace's points, which the status names", async () => {
+  const backup = { to: scratchDirectory(), every: 1_000 };
+  await using cluster = await createTestCluster({ options: { backup, workflowLockPeriod: 2_000 } });
+  const [first] = cluster.nodes as [TestNode];
+  for (const { kv } of cluster.nodes) await openStore({ kv });
+  await openStore({ kv: first.kv, name: "scratch" });
+  await cluster.settled();
+  await first.kv.setKeyspaceOptions("scratch", { replicas: 1 });
+  const owner = await eventually("a single replica", async () => {
+    const [shard] = await first.fleet.admin.shards("scratch");
+    return shard?.members.length === 1 && cluster.nodes.find(({ name }) => name === shard.leader);
+  });
+  const { kv, fleet } = cluster.nodes.find((it) => it !== owner) as TestNode;
+  await cluster.kill(owner);
+  await (await openStore({ kv })).set("order", "paid", { retry: 10 });
+  const since = Date.now();
+  const status = await eventually(
+    "a point after the loss",
+    async () => {
+      await sleep(100);
+      const view = await fleet.admin.status();
+      return Date.parse(view.restorePoints?.last?.time ?? "") > since && view;
+    },
+    30_000,
+  );
+  expect(status.warnings).toContainEqual(expect.stringContaining("points leave out scratch"));
+  expect(metricOf(await fleet.metrics(), "restore_point_omitted_keyspaces")).toBe(1);
+  expect(Object.keys(await contentOf(backup.to))).toEqual(["store"]);
+});
