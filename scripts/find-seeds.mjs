@@ -26,14 +26,25 @@ async function searchRust() {
 }
 
 /**
- * The tests append lines of `SEED NAME`. This keeps the last one for each name, and sorts them.
+ * Runs a search, whose tests append lines of `SEED NAME`, and keeps the last line for each name.
+ * A complete search also drops the names that no test has any more.
  * @param {string} path
+ * @param {() => Promise<void>} search
  */
-function tidy(path) {
-  const lines = readFileSync(path, "utf8").matchAll(/^(\d+) (.+)$/gm);
-  const seeds = new Map(lines.map(([, seed, name]) => [name, seed]));
-  const names = [...seeds.keys()].sort();
-  writeFileSync(path, names.map((name) => `${seeds.get(name)} ${name}\n`).join(""));
+async function refresh(path, search) {
+  const before = readFileSync(path, "utf8").length;
+  let from = 0;
+  try {
+    await search();
+    from = before;
+  } finally {
+    const lines = readFileSync(path, "utf8")
+      .slice(from)
+      .matchAll(/^(\d+) (.+)$/gm);
+    const seeds = new Map(lines.map(([, seed, name]) => [name, seed]));
+    const names = [...seeds.keys()].sort();
+    writeFileSync(path, names.map((name) => `${seeds.get(name)} ${name}\n`).join(""));
+  }
 }
 
 await script(async () => {
@@ -42,6 +53,5 @@ await script(async () => {
   if (wanted.length === 0)
     throw new ScriptError("usage: npm run test:seeds [-- typescript | rust]");
   process.env.RAFT_KV_STORE_SEEDS = "1";
-  for (const { file, search } of wanted)
-    await step(file, search).finally(() => tidy(join(ROOT, file)));
+  for (const { file, search } of wanted) await step(file, () => refresh(join(ROOT, file), search));
 });
