@@ -13,7 +13,7 @@ import { type Writer, writeByte, writeVarint } from "./writer.ts";
 const ABOVE_LATIN1 = /[\u0100-\uffff]/;
 const LONE_SURROGATE = /\p{Surrogate}/u;
 /** From this length on the native copy is faster than a loop. */
-export const NATIVE_FROM = 48;
+const NATIVE_FROM = 48;
 /** The same for reading. */
 const NATIVE_READ_FROM = 17;
 /** This many characters take at most 127 bytes of UTF-8, so the length fits in one byte. */
@@ -39,7 +39,7 @@ export function writeText(w: Writer, text: string): void {
 }
 
 /** Writes one byte per character, four at a time. Returns `false` if the string is not Latin-1. */
-export function putLatin1(view: DataView, start: number, text: string): boolean {
+function putLatin1(view: DataView, start: number, text: string): boolean {
   const { length } = text;
   let all = 0;
   let at = 0;

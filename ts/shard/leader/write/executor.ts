@@ -401,7 +401,7 @@ function writeExpiry(writer: EntryWriter, key: CachedKey): void {
 function writeSimple(writer: EntryWriter, key: CachedKey): void {
   const { change } = key;
   if (change !== "keep" && change !== "renew") key.chunked = null;
-  writeWhole(writer, key, change, null);
+  writer.addMutation(key, change, callsWithCaller(key.batch));
 }
 
 /**
@@ -413,7 +413,7 @@ function writeUncopied(writer: EntryWriter, key: CachedKey): boolean {
   const start = writer.length;
   const largeMaps = largeMapsEncoded();
   const weight = encodedWeight();
-  writeWhole(writer, key, "set", null);
+  writer.addMutation(key, "set", callsWithCaller(key.batch));
   if (largeMapsEncoded() > largeMaps && writer.length - start >= CHUNKED_VALUE_BYTES_MIN) {
     writer.length = start;
     return false;
@@ -439,25 +439,12 @@ function writeObject(writer: EntryWriter, key: CachedKey): void {
   }
   const content = chunkIfLarge(key, encoded);
   if (content instanceof Uint8Array) {
-    writeWhole(writer, key, "set", content);
+    writer.addMutation(key, "set", callsWithCaller(key.batch), content);
     return;
   }
   writer.addMutation(key, "part", callsWithCaller(key.batch), content);
   // The next command reloads the value in chunks.
   key.invalidate();
-}
-
-/** Writes an unchunked mutation. `content` is the value if it is already encoded. */
-function writeWhole(
-  writer: EntryWriter,
-  key: CachedKey,
-  change: CachedKey["change"],
-  content: Uint8Array | null,
-): void {
-  const { first } = key;
-  const isUsual = key.count === 1 && first !== null && !first.hasNoCaller;
-  if (isUsual && writer.addShortMutation(key, change, first, content)) return;
-  writer.addMutation(key, change, callsWithCaller(key.batch), content);
 }
 
 /** Writes the key's alarms, followed by its unchunked value. */
