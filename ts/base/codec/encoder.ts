@@ -12,11 +12,10 @@ import {
 } from "./kind.ts";
 import { LazyMap } from "./lazy-map.ts";
 import { usesLegacyRules } from "./legacy-rules.ts";
-import { writeName } from "./name-cache.ts";
 import { writeBigint, writeFloat64, writeNumber } from "./number.ts";
 import { SeenObjects } from "./seen.ts";
 import { TAG } from "./tags.ts";
-import { SLICED_STRING_LENGTH_MIN, writeText } from "./text.ts";
+import { writeText } from "./text.ts";
 import { UnsupportedRegExp } from "./unsupported-regexp.ts";
 import { bytesIn, ERRORS, errorKind, getter, viewKind } from "./views.ts";
 import { type Writer, writeByte, writeBytes, writePaddedVarint, writeVarint } from "./writer.ts";
@@ -70,9 +69,6 @@ export class Encoding {
     writeByte(w, TAG.undefined);
   }
 }
-
-/** The name cache is used for an object's first names, and for Maps, up to this count. */
-const NAMES_MAX = 16;
 
 let objects = 0;
 
@@ -136,13 +132,11 @@ function encodeProperties(
   depth: number,
 ): void {
   if (e.dropped === null) {
-    let count = 0;
     for (const name in value) {
       // biome-ignore lint/suspicious/noPrototypeBuiltins: V8 knows the answer in this loop, but not that of `hasOwn`
       if (!Object.prototype.hasOwnProperty.call(value, name)) continue;
       const part = value[name];
-      if (++count <= NAMES_MAX) writeName(w, name);
-      else writeText(w, name);
+      writeText(w, name);
       encode(w, part, e, depth + 1);
     }
   } else {
@@ -355,9 +349,7 @@ function writeMap(w: Writer, map: Map<unknown, unknown>, e: Encoding, depth: num
     const key = parts[2 * i];
     const value = parts[2 * i + 1];
     if (e.dropped === null) {
-      const isName = size <= NAMES_MAX && typeof key === "string";
-      if (isName && key.length < SLICED_STRING_LENGTH_MIN) writeName(w, key);
-      else encode(w, key, e, depth + 1);
+      encode(w, key, e, depth + 1);
       encode(w, value, e, depth + 1);
     } else {
       encodeAt(w, key, `<key ${i}>`, e, depth + 1);

@@ -124,7 +124,7 @@ function writeWideText(w: Writer, text: string): void {
 }
 
 /** From this length on, a V8 substring references its parent instead of being copied. */
-export const SLICED_STRING_LENGTH_MIN = 13;
+const SLICED_STRING_LENGTH_MIN = 13;
 
 /**
  * Copies a string that will be retained; other values pass through. A substring would keep its
