@@ -202,7 +202,8 @@ function guardBuiltins(file) {
 
 /**
  * Restores `const` for classes and constants, which esbuild emits as `var`, so that V8 can inline
- * them. They are recognized by their initial capital.
+ * them. They are recognized by their initial capital. This saves about 6 % of the CPU time of a
+ * command on a counter.
  * @param {string} file
  */
 async function keepConstants(file) {

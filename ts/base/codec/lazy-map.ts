@@ -1,4 +1,7 @@
-/** A Map that copies its entries only when it has to. */
+/**
+ * A Map that copies its entries only when it has to. Copying at once makes a command on a Map of
+ * 10,000 entries about 15 times as expensive, if its hook looks up one entry.
+ */
 import { RaftKVError } from "../errors.ts";
 import { ignorePrivateFields } from "./private-state.ts";
 

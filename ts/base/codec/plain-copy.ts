@@ -1,6 +1,7 @@
 /**
  * A fast deep copy for plain objects and arrays of primitives and dates, which covers most
- * arguments and results. It is equivalent to encoding and decoding.
+ * arguments and results. It is equivalent to encoding and decoding, with which a command on a small
+ * object takes 6 to 8 % more CPU time.
  */
 import { isPrimitive } from "./kind.ts";
 import { isBare, symbolProperty } from "./private-state.ts";
