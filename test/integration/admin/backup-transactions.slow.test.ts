@@ -226,7 +226,7 @@ test("a transaction that cannot finish fails a backup, unless that names a lost 
   held.release();
 });
 
-test("a cut starts over if a leader changes before all shards are pinned", async () => {
+test("a backup starts over if a leader changes before all views are confirmed", async () => {
   const { nodes } = await startCluster(3);
   for (const node of nodes) await openBank(node, 1);
   await waitForPlacement(nodes);
@@ -266,7 +266,7 @@ test("transactions resume as soon as the node that takes a backup is gone", asyn
   expect(await balancesOf(leader, "savings")).toEqual(each(2));
 });
 
-test("pins outlast the idle timeout of a scan, and a merge of their shard", async () => {
+test("views outlast the idle timeout of a scan, and a merge of their shard", async () => {
   const node = await openBank(await openNode(), 1);
   await node.fleet.admin.split("savings_0");
   await save(node);
@@ -285,7 +285,7 @@ test("pins outlast the idle timeout of a scan, and a merge of their shard", asyn
   expect(await restoredTransfers(directory)).toEqual(each(1));
 });
 
-test("a backup starts over when it loses a pin, and fails if it always does", async () => {
+test("a backup starts over when it loses a view, and fails if it always does", async () => {
   const node = await openBank(await openNode());
   await save(node);
   const [directory, failing] = [backupPath(), backupPath()];
@@ -360,7 +360,7 @@ test("removing a keyspace first finishes the transactions that it has decided", 
   expect(await balancesOf(node, "checking")).toEqual(each(1));
 });
 
-test("an aborted backup frees its pinned views without garbage collection", async () => {
+test("an aborted backup frees its views without garbage collection", async () => {
   const node = await openBank(await openNode());
   await save(node);
   using opened = vi.spyOn(coreOf(node).engine, "readShard");

@@ -58,7 +58,7 @@ it("totals hold under transfers, and neither side starves the other", async () =
     for (; isBusy(); snapshots++) expect(await totalsOf(store)).toEqual([TOTAL, TOTAL]);
   };
   await Promise.all(stores.flatMap((it) => [write(it), write(it), read(it), read(it)]));
-  await eventually("the pins to be freed", () => viewsOf(members) === 0);
+  await eventually("the views to be freed", () => viewsOf(members) === 0);
 });
 
 it("never shows a write without those that were acknowledged before it", async () => {
@@ -136,7 +136,7 @@ it("has an acknowledged transaction, also if it includes only one of its shards"
   }
 });
 
-it("concurrent snapshots share cuts, but none that began before their call", async () => {
+it("concurrent snapshots share views, but none that began before their call", async () => {
   const { stores, remote } = await openBank(1);
   const cuts = vi.spyOn(SnapshotCoordinator.prototype, "openViews");
   onTestFinished(() => cuts.mockRestore());
@@ -176,7 +176,7 @@ it("gives up on a callback whose snapshots are always lost", async () => {
   expect(runs).toBe(SNAPSHOT_RUNS_MAX);
 });
 
-it("frees the pins of a client that disconnects, and serves them to no other", async () => {
+it("frees the views of a client that disconnects, and serves them to no other", async () => {
   const { member, members, seeds, client, remote } = await openBank(1);
   const pin = vi.spyOn(ReadViews.prototype, "openViews");
   onTestFinished(() => pin.mockRestore());
@@ -194,5 +194,5 @@ it("frees the pins of a client that disconnects, and serves them to no other", a
     await expectCode(() => ask({ type }), "INVALID_ARGUMENT");
   expect(viewsOf(members)).toBe(1);
   await client.close();
-  await eventually("the pins to be freed", () => viewsOf(members) === 0);
+  await eventually("the views to be freed", () => viewsOf(members) === 0);
 });

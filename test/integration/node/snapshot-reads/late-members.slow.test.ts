@@ -176,6 +176,27 @@ it("a restore point leaves out a keyspace whose shard is lost, and no other", as
   ]);
 });
 
+it("a key does not expire in a snapshot that holds back its renewal", async () => {
+  const { members, kv, orders, payments } = await openShop();
+  let renewed: Promise<unknown> | undefined;
+  let written: Promise<unknown> | undefined;
+  using _ = beforeSteps(async (step, to) => {
+    if (step === "pause") {
+      written ??= orders.set("cart", 1, { ttl: 1_000 });
+      await written;
+    }
+    if (step !== "pinViews" || to !== coreOf(members[2]).nodeId || renewed) return;
+    await eventually("the other view", () => coreOf(members[1]).snapshots.views.size > 0);
+    renewed = orders.expire("cart", 60_000, { timeout: 20_000 });
+    await sleep(1_000);
+    // This moves the snapshot's time past the key's.
+    await payments.set("last", 0);
+  });
+  const seen = await kv.snapshot([orders, payments], (view) => orders.in(view).get("cart"));
+  await renewed;
+  expect(seen).toBe(await orders.get("cart"));
+});
+
 it("a snapshot that ends leaves the logs held for another", async () => {
   const node = await openNode();
   await openStore({ kv: node.kv, policy: ONE_SHARD });

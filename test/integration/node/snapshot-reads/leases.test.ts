@@ -1,4 +1,4 @@
-/** Pins and pauses do not outlast the processes that asked for them. */
+/** Views and pauses do not outlast the processes that asked for them. */
 import { expect, it, vi } from "vitest";
 import { SNAPSHOT_CALL } from "../../../../ts/calls/read/snapshot-reads.ts";
 import { openStore } from "../../../../ts/index.ts";
@@ -13,7 +13,7 @@ vi.mock("../../../../ts/base/limits.ts", async (original) => ({
   SNAPSHOT_IDLE_MS_MAX: 1_500,
 }));
 
-it("a waiting callback renews its pins, and those of a silent client expire", async () => {
+it("a waiting callback renews its views, and those of a silent client expire", async () => {
   const { member, seeds } = await startMembers(1);
   const client = await newClient(seeds);
   const { snapshots, nodeId } = coreOf(member);
@@ -29,7 +29,7 @@ it("a waiting callback renews its pins, and those of a silent client expire", as
   await eventually("the lease to expire", () => snapshots.views.size === 0);
 });
 
-it("a cut that is released while it waits for its shards never pauses them", async () => {
+it("a snapshot that is released while it waits for its shards never pauses them", async () => {
   const node = await openNode();
   await openStore({ kv: node.kv, policy: { maxShards: 1 } });
   const core = coreOf(node);

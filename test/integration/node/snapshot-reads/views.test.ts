@@ -55,7 +55,7 @@ it("every read of a store shows the state at the call, whatever is written meanw
     expect(view).not.toHaveProperty("set");
   });
   expect(await store.snapshot((view) => view.count())).toBe(251);
-  await eventually("the pins to be freed", () => coreOf(node).snapshots.views.size === 0);
+  await eventually("the views to be freed", () => coreOf(node).snapshots.views.size === 0);
 });
 
 it("reads models and stores together, with their types", async () => {
@@ -208,7 +208,7 @@ it("ends with its callback, its timeout or its signal", async () => {
   };
   await expectCode(() => store.snapshot(abort, { signal: aborts.signal }), "ABORTED");
   await expect(store.snapshot(() => Promise.reject("own"))).rejects.toBe("own");
-  await eventually("the pins to be freed", () => coreOf(node).snapshots.views.size === 0);
+  await eventually("the views to be freed", () => coreOf(node).snapshots.views.size === 0);
 });
 
 it.each([
