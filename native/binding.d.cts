@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (5b29c9a047d95b30) by `npm run build`. Private.
+// Generated from crates/addon/src (ee051bf8f082e342) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -418,6 +418,8 @@ export declare class NativeShardCursor {
    * many expired keys.
    */
   next(maxBytes: number): Buffer | null
+  /** Like the engine's `pendingHookEvents`, as of the cursor's view. Returns null once closed. */
+  hookEvents(after: number, from: number, maxBytes: number): Buffer | null
   /**
    * Ends the cursor. Frees the view's memory and snapshot files without waiting for garbage
    * collection.

@@ -20,8 +20,8 @@ use crate::{
     limits::{HASH_MAX, ID_MAX},
     listing::{encode_list_page, encode_selected_keys, key_bounds, list_query, selection},
     promise::promise,
-    shard_bytes::{encode_copy_batch, keys_page},
-    shards::js_result,
+    shard_bytes::{encode_copy_batch, encode_hook_events, keys_page},
+    shards::{hook_event_query, js_result},
 };
 
 pub(crate) type Page<'env> = Either<Option<Buffer>, Object<'env>>;
@@ -363,6 +363,15 @@ impl NativeShardCursor {
             Some(records) => js_result(next_records(records, bytes_max)),
             None => Ok(None),
         }
+    }
+
+    /// Like the engine's `pendingHookEvents`, as of the cursor's view. Returns null once closed.
+    #[napi(catch_unwind)]
+    pub fn hook_events(&self, after: f64, from: f64, max_bytes: f64) -> Result<Option<Buffer>> {
+        let query = hook_event_query(after, from, max_bytes, false)?;
+        let records = self.records.lock();
+        let events = records.as_ref().map(|it| it.pending_hook_events(query));
+        Ok(events.as_ref().map(encode_hook_events))
     }
 
     /// Ends the cursor. Frees the view's memory and snapshot files without waiting for garbage

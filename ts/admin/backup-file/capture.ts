@@ -11,10 +11,11 @@ import {
   type BackupSource,
   type ClusterDescription,
   describeKeyspace,
+  hookCallsOf,
   type OpenedRange,
   type SourceKeyspace,
 } from "./ports.ts";
-import { saveIds } from "./saved-ids.ts";
+import { idsFilesOf, saveChunks, saveIds } from "./saved-ids.ts";
 import { fetchChunks } from "./scan.ts";
 import { withSnapshot } from "./snapshot.ts";
 import type { BackupOptions, BackupRange } from "./types.ts";
@@ -91,7 +92,7 @@ async function captureOnce(
       time,
       endTime,
       keys: sumOf(keyspaces, "keys"),
-      bytes: sumOf([...keyspaces, ...keyspaces.flatMap(({ ids = [] }) => ids)], "bytes"),
+      bytes: sumOf([...keyspaces, ...keyspaces.flatMap(idsFilesOf)], "bytes"),
       keyspaces,
       ...(omitted.length > 0 && { omitted }),
     };
@@ -109,7 +110,8 @@ interface CopyContext {
 
 /** A range of the snapshot, or one that stands in for a lost shard. */
 interface Part extends RangeContent {
-  readonly range: RangeContent["range"] & Partial<Pick<OpenedRange, "keys" | "mark" | "delta">>;
+  readonly range: RangeContent["range"] &
+    Partial<Pick<OpenedRange, "keys" | "mark" | "delta" | "reading" | "hasHookCalls">>;
 }
 
 /** Writes the files of a snapshot's keyspaces. */
@@ -131,6 +133,7 @@ class KeyspaceCopier {
     };
     const parts = await this.open(keyspace, report);
     const opened = parts.map(({ range }) => range);
+    const hookCalls = await this.copyHookCalls(name, opened);
     const base = plan.point?.bases.get(name);
     let increments = base?.layers ?? [];
     let ranges = opened.map((range) => ({ ...describeRange(range), keys: range.keys ?? 0 }));
@@ -146,7 +149,15 @@ class KeyspaceCopier {
     report(HASH_END);
     const [keys, stored] = [sumOf(ranges, "keys"), sumOf(increments, "keys")];
     const bytes = Math.round(sumOf(increments, "bytes") * (stored === 0 ? 1 : keys / stored));
-    return { ...describeKeyspace(keyspace), keys, bytes, ranges, layers: increments, ...ids };
+    return {
+      ...describeKeyspace(keyspace),
+      keys,
+      bytes,
+      ranges,
+      layers: increments,
+      ...ids,
+      ...(hookCalls && { hookCalls }),
+    };
   }
 
   private async open(keyspace: SourceKeyspace, report: (hash: number) => void): Promise<Part[]> {
@@ -178,6 +189,16 @@ class KeyspaceCopier {
       const part = Math.min(1, (this.readKeys - before) / Math.max(1, range.keys));
       report(range.start + (range.end - range.start) * part);
     }
+  }
+
+  /** Every point has all pending calls, since they rarely outlast one. */
+  private async copyHookCalls(name: string, ranges: readonly Part["range"][]) {
+    const { snapshot, writer, plan } = this.context;
+    async function* chunks() {
+      for (const { reading = "" } of ranges.filter((it) => it.hasHookCalls))
+        yield* fetchChunks(snapshot, { reading: hookCallsOf(reading) }, plan.signal);
+    }
+    return (await saveChunks(name, chunks(), writer))[0];
   }
 
   /** Adds the new idempotency keys to the previous point's, if the same leaders have read on from it. */

@@ -1,5 +1,6 @@
 /** The steps of restoring one keyspace. */
 
+import type { Key } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { groupOf, isSavedGroup } from "./group-names.ts";
 import type { SavedHolder } from "./holder-order.ts";
@@ -7,6 +8,7 @@ import { KeyspaceSides, type OnRead, type SelectedChunk } from "./keyspace-sides
 import type { OpenedBackup } from "./open.ts";
 import type { EntryChunk, PlacedEntries, RestoreTarget, TargetKeyspace } from "./ports.ts";
 import { surplusKeys } from "./prune.ts";
+import type { IdRestore } from "./restore-ids.ts";
 import type { PlannedKeyspace } from "./restore-plan.ts";
 import { sendChunks } from "./send-chunks.ts";
 import type { RestoredKeyspace } from "./types.ts";
@@ -46,6 +48,11 @@ export class KeyspaceRestore {
   get needsCheck(): boolean {
     const { dryRun, overwrite } = this.sides.options;
     return dryRun === true || (!overwrite && this.into?.needsCheck === true);
+  }
+
+  /** A copy's calls would repeat the original's side effects. */
+  get hasHookCalls(): boolean {
+    return this.sides.saved.hookCalls !== undefined && this.sides.options.as === undefined;
   }
 
   /** Compares the values. @throws `RESTORE_CONFLICT` */
@@ -109,6 +116,20 @@ export class KeyspaceRestore {
       if (reply.differing > 0 && !overwrite) throw conflict(into, reply.example, true);
       this.add(count, reply);
     });
+  }
+
+  /** Queues the saved hook calls of the keys that have their saved state, in their order. */
+  async addHookCalls(ids: Pick<IdRestore, "hasSavedState">): Promise<void> {
+    const { sides, target, into, counts } = this;
+    const { dryRun, signal } = sides.options;
+    for await (const saved of this.hasHookCalls ? sides.hookCalls() : []) {
+      signal?.throwIfAborted();
+      const calls = saved.filter(({ key }) => ids.hasSavedState([sides.name, key as Key]));
+      if (calls.length === 0) continue;
+      const entries = Buffer.concat(calls.map(({ bytes }) => bytes));
+      if (into !== undefined && !dryRun) await target.place(into, entries, { overwrite: false });
+      counts.hookCalls = (counts.hookCalls ?? 0) + calls.length;
+    }
   }
 
   private send(

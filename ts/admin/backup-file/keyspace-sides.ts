@@ -1,4 +1,5 @@
 /** The saved and the current entries of a keyspace that is being restored. */
+
 import { type Key, type KeyIdentity, Reader, Writer, writeKey } from "../../base/codec/index.ts";
 import { hasPrefix } from "../../base/codec/key-prefix.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
@@ -6,6 +7,7 @@ import { isGone } from "../../shard/protocol/restore.ts";
 import { DIGESTS_MAX, type Digest, digestOf } from "./digest-set.ts";
 import type { OpenedBackup } from "./open.ts";
 import type { BackupSource, EntryChunk, TargetKeyspace } from "./ports.ts";
+import { idsFilesOf } from "./saved-ids.ts";
 import { scanEntries } from "./scan.ts";
 import type { BackupKeyspace, RestoreOptions } from "./types.ts";
 
@@ -84,6 +86,12 @@ export class KeyspaceSides {
       keys += count;
       onRead?.(keys, keys / this.saved.keys);
     }
+  }
+
+  /** The pending hook calls, as entries. */
+  async *hookCalls(): AsyncGenerator<SavedEntry[], void> {
+    for (const file of idsFilesOf({ ...this.saved, ids: [] }))
+      for await (const { entries } of this.backup.chunks(file)) yield this.select(entries);
   }
 
   /** An upper bound on the number of `savedEntries`. It is counted only if that can save passes. */

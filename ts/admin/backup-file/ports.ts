@@ -86,6 +86,13 @@ export interface OpenedRange {
   readonly mark?: number;
   /** Set if the scan has only the changes since that base. A deleted key is a tombstone. */
   readonly delta?: { readonly isUnchanged: boolean };
+  /** Set if calls of an `untilDone` hook were pending; see `hookCallsOf`. */
+  readonly hasHookCalls?: true;
+}
+
+/** The ID under which a scan's pending hook calls can be read, until its last entry has been. */
+export function hookCallsOf(reading: string): string {
+  return reading.replace(":", ":-");
 }
 
 /** A keyspace to include in a snapshot. */
@@ -188,6 +195,8 @@ export type RestoreStep = "start" | "finish";
 export interface HeldKeyspace extends Registration {
   /** The `scopeOf` the keys that it overwrites, if any. */
   readonly blocks?: string | undefined;
+  /** Whether it gets saved hook calls. */
+  readonly hasHookCalls?: boolean | undefined;
 }
 
 /** A cluster to restore into. */

@@ -123,7 +123,8 @@ export class IdRestore {
     this.transactionIds = keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
     await this.collectTransactions();
     for (const { sides } of pairs) {
-      const hasSavedIds = (sides.saved.ids ?? this.savedTransactions) !== undefined;
+      const hasSavedIds =
+        (sides.saved.ids ?? sides.saved.hookCalls ?? this.savedTransactions) !== undefined;
       await affected.get(sides.name)?.keys.beforeWriting(hasSavedIds);
     }
   }
@@ -192,7 +193,8 @@ export class IdRestore {
     return this.comparable.has(it[0]) && this.isSelected(it);
   }
 
-  private hasSavedState(it: RecordedKey): boolean {
+  /** Whether the restore has left a key as the backup has it. */
+  hasSavedState(it: RecordedKey): boolean {
     return this.isSelected(it) && this.affected.get(it[0])?.keys.isKept(it[1]) !== true;
   }
 

@@ -99,6 +99,7 @@ class Restore {
     await this.step("delete");
     await ids.begin();
     await ids.finish();
+    for (const restore of this.restores) await restore.addHookCalls(ids);
     return ids;
   }
 
@@ -111,9 +112,9 @@ class Restore {
     try {
       await this.finishRunningJobs(queues);
       await this.createMissing();
-      held = this.restores.map(({ into, sides: { name, options } }) => {
+      held = this.restores.map(({ into, hasHookCalls, sides: { name, options } }) => {
         const blocks = options.overwrite ? scopeOf(options.prefix) : undefined;
-        return { name, number: into?.number, blocks };
+        return { name, number: into?.number, blocks, hasHookCalls };
       });
       await target.hold(held, "restore");
     } catch (error) {
@@ -128,6 +129,7 @@ class Restore {
       await this.step("delete");
       await this.step("place");
       await ids.finish();
+      for (const restore of this.restores) await restore.addHookCalls(ids);
       for (const restore of this.restores) await restore.mark("finish");
       await target.release(held, "restore");
       return ids;

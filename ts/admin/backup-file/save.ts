@@ -72,7 +72,9 @@ function selectToSave(
 /** The stored form is the one that 0.5.0 reads. */
 function manifestOf(captured: Capture, isWhole: boolean): BackupView {
   const { omitted, ...view } = viewOf(captured);
-  const isExtended = view.keyspaces.some((it) => isSavedGroup(it.name) || it.indexes || it.ids);
+  const isExtended = view.keyspaces.some(
+    (it) => isSavedGroup(it.name) || it.indexes || it.ids || it.hookCalls,
+  );
   const formatVersion = isExtended ? EXTENDED_FORMAT_VERSION : FORMAT_VERSION;
   return { ...view, formatVersion, ...(isWhole && { isWhole, ...(omitted && { omitted }) }) };
 }

@@ -2,6 +2,7 @@
  * The idempotency keys of a keyspace's commands in a backup. They have files of their own, with the
  * frames of a keyspace that has one range. Each chunk is the result of `packIds`. A backup
  * has one file. A restore point adds one with the changes, in which an empty reply cancels an ID.
+ * Pending hook calls have one such file, whose chunks are entries.
  */
 import { HASH_END } from "../../base/limits.ts";
 import { type CommandId, packIds, unpackIds } from "../../shard/protocol/command-id.ts";
@@ -31,14 +32,15 @@ export function isIdsFile({ name }: Pick<BackupKeyspace, "name">): boolean {
   return name.startsWith(PREFIX);
 }
 
-/** Describes a keyspace's files of IDs like files of entries, oldest first. */
+/** Describes a keyspace's files of IDs, oldest first, and of hook calls like files of entries. */
 export function idsFilesOf({
   name,
   policy,
   replicas,
   ids = [],
-}: Pick<BackupKeyspace, "name" | "policy" | "replicas" | "ids">): BackupKeyspace[] {
-  return ids.map(({ count: keys, ...file }) => {
+  hookCalls,
+}: Pick<BackupKeyspace, "name" | "policy" | "replicas" | "ids" | "hookCalls">): BackupKeyspace[] {
+  return ids.concat(hookCalls ?? []).map(({ count: keys, ...file }) => {
     return { ...file, name: PREFIX + name, policy, replicas, keys, ranges: [{ ...ALL_IDS, keys }] };
   });
 }
@@ -47,13 +49,21 @@ export function idsFilesOf({
  * Saves the IDs that the ranges had, unless there are none. Their versions tell which came later, so
  * this needs no pinned shards.
  */
-export async function saveIds(
+export function saveIds(
   store: IdStore,
   keyspace: Registration,
   ranges: readonly IdRange[],
   writer: FileWriter,
 ): Promise<IdsFile[]> {
-  const chunks = idChunks(store, keyspace, ranges);
+  return saveChunks(keyspace.name, idChunks(store, keyspace, ranges), writer);
+}
+
+/** Writes a file beside a keyspace's entries, unless it would be empty. */
+export async function saveChunks(
+  keyspace: string,
+  chunks: AsyncGenerator<EntryChunk, void, undefined>,
+  writer: FileWriter,
+): Promise<IdsFile[]> {
   const first = await chunks.next();
   if (first.done) return [];
   const all = async function* () {
@@ -61,7 +71,7 @@ export async function saveIds(
     yield* chunks;
   };
   const content = [{ range: ALL_IDS, chunks: all() }];
-  const { keys: count, file, bytes, sha256 } = await writer.write(PREFIX + keyspace.name, content);
+  const { keys: count, file, bytes, sha256 } = await writer.write(PREFIX + keyspace, content);
   return [{ count, file, bytes, sha256 }];
 }
 
@@ -86,7 +96,7 @@ async function* idChunks(
 
 /** Yields the IDs that a saved keyspace knew. */
 export async function* savedIds(
-  keyspace: BackupKeyspace,
+  { hookCalls: _, ...keyspace }: BackupKeyspace,
   read: (file: BackupKeyspace) => AsyncIterable<EntryChunk>,
 ): AsyncGenerator<CommandId[], void, undefined> {
   const cancelled = new Set<string>();

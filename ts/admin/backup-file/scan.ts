@@ -75,7 +75,7 @@ class Position {
 /** Reads an open scan to its end. */
 export async function* fetchChunks(
   source: BackupSource,
-  { reading }: OpenedRange,
+  { reading }: Pick<OpenedRange, "reading">,
   signal: AbortSignal | undefined,
 ): AsyncGenerator<EntryChunk, void, undefined> {
   const sizer = new BatchSizer();

@@ -1,8 +1,10 @@
 /** Reads keyspaces through a consistent snapshot. */
+
 import { RaftKVError } from "../../base/errors.ts";
 import { SNAPSHOT_IDLE_MS_MAX } from "../../base/limits.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
 import type { BackupSource, OpenedRange, ScannedKeyspace, ScannedSnapshot } from "./ports.ts";
+import { hookCallsOf } from "./ports.ts";
 import { isRetryable } from "./scan.ts";
 import type { Omission } from "./types.ts";
 
@@ -80,7 +82,9 @@ function sourceOf(source: BackupSource, ranges: ScannedSnapshot["ranges"]): Back
     next: (reading, pieces) =>
       source.next(reading, pieces).catch((cause: unknown) => {
         if (!isRetryable(cause)) throw cause;
-        const { node, shard } = ranges.find((it) => it.reading === reading) as OpenedRange;
+        const { node, shard } = ranges.find((it) =>
+          [it.reading, hookCallsOf(it.reading)].includes(reading),
+        ) as OpenedRange;
         throw new ViewLost(`${node} stopped serving its view of ${shard}`, { cause });
       }),
   };

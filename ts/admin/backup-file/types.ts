@@ -12,7 +12,7 @@ export interface ShardPosition {
   readonly version: number;
 }
 
-/** A file of idempotency keys. */
+/** A file of idempotency keys or of pending hook calls. */
 export interface IdsFile extends Pick<BackupKeyspace, "file" | "bytes" | "sha256"> {
   readonly count: number;
 }
@@ -93,6 +93,8 @@ export interface BackupKeyspace extends GroupOverrides {
   readonly sha256: string;
   /** The files with the idempotency keys of its commands, if it has any. */
   readonly ids?: readonly IdsFile[];
+  /** The calls that its `untilDone` hook had yet to complete. */
+  readonly hookCalls?: IdsFile;
   /** In hash order. The ranges cover the hash space without overlap. */
   readonly ranges: readonly BackupRange[];
 }
@@ -157,6 +159,8 @@ export interface RestoredKeyspace {
   readonly overwritten: number;
   /** Keys that an exact restore deleted. */
   readonly deleted: number;
+  /** The saved calls of its `untilDone` hook, which run after the restore. */
+  readonly hookCalls?: number;
   /** The jobs that a queue had before an exact restore replaced them with the saved ones. */
   readonly replacedJobs?: number;
   /** The saved indexes that the keyspace lacked, and gets. */

@@ -3,7 +3,7 @@
 import { decodeValue } from "../../base/codec/index.ts";
 import type { BlockedKeys, KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { isTransient, RaftKVError } from "../../base/errors.ts";
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
 import { VERSION } from "../../base/version.ts";
 import { callError, DEFAULT_CALL_MS } from "../../calls/call.ts";
@@ -38,7 +38,7 @@ export async function holdKeyspaces(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const blocking = keyspaces.filter((it) => blockedBy(ports, it));
-  if (blocking.length > 0) await checkMembers(ports);
+  if (blocking.length > 0 || keyspaces.some((it) => it.hasHookCalls)) await checkMembers(ports);
   const free = new Set<string>();
   await changeHolds(ports, keyspaces, (hold, own, name) => {
     if (hold?.blocks === undefined && hold?.by !== "restore") free.add(name);
@@ -136,7 +136,7 @@ async function checkMembers(ports: AdminPorts): Promise<void> {
     ({ id, version }) => outdated.includes(id) || (version === "0.5.0" && version !== VERSION),
   );
   if (member === undefined) return;
-  const message = `${member.name} runs raft-kv 0.5.0, which cannot keep writes away from a restore that overwrites. Finish the upgrade, or restore only the missing keys`;
+  const message = `${member.name} runs raft-kv 0.5.0, which can neither block the keys that a restore overwrites nor take saved hook calls. Finish the upgrade first`;
   throw new RaftKVError("UPGRADE_REQUIRED", message, { node: member.name });
 }
 
@@ -196,11 +196,13 @@ async function drain(
     signal?.throwIfAborted();
     ports.checkFollows();
     // A shard that has given the hash away refuses the read.
-    const end = await drainShard(from).catch((error) =>
+    const draining = drainShard(from).catch((error) =>
       isTransient(error) || ["INTERNAL", "NO_SUCH_SHARD"].includes(error.code)
         ? from
         : Promise.reject(error),
     );
+    const end = await within(draining, undefined, signal);
+    if (end === ENDED) continue;
     if (end > from) deadline.renew();
     else if (deadline.isOver())
       throw callError("NO_LEADER", "not applied", { keyspace: keyspace.name });

@@ -77,8 +77,10 @@ export function backupRoutes(
         keyspaces: await target()[step](keyspaces(body)),
       })),
     ),
-    ...(["hold", "release"] as const).map((step) =>
-      post(`/v1/restore/${step}`, async (body) => {
+    // A node of 0.5.0 lacks "block", and would take it for a hold that blocks nothing.
+    ...(["hold", "block", "release"] as const).map((path) =>
+      post(`/v1/restore/${path}`, async (body) => {
+        const step = path === "release" ? path : "hold";
         await target()[step](registrations(body), body.by === "import" ? "import" : "restore");
         return {};
       }),
@@ -155,6 +157,7 @@ function records(body: Body, name: string): readonly Body[] {
 function registrations(body: Body): readonly HeldKeyspace[] {
   return records(body, "keyspaces").map((keyspace) => ({
     blocks: keyspace.blocks === undefined ? undefined : text(keyspace, "blocks"),
+    hasHookCalls: keyspace.hasHookCalls === true,
     name: text(keyspace, "name"),
     number: keyspace.number === undefined ? undefined : number(keyspace, "number"),
   }));

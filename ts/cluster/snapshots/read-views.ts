@@ -257,12 +257,13 @@ export class ReadViews {
   }
 
   private async nextLocal(reading: number, pieces: number): Promise<ChunkBatch | null> {
-    const open = this.scans.get(reading);
+    // The negated ID reads a scan's hook calls, whose end leaves the scan open.
+    const open = this.scans.get(Math.abs(reading));
     if (open === undefined) throw scanEnded();
     this.renew(SCANNER, open.id);
     let next: ChunkBatch | null = null;
     try {
-      next = await open.scan.next(pieces);
+      next = reading < 0 ? open.scan.nextHookCalls() : await open.scan.next(pieces);
       return next;
     } finally {
       // The caller must download and store these chunks before it requests the next.

@@ -14,6 +14,7 @@ import {
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
+import { HookEventPage } from "../../shard/leader/hooks/pending-events.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
 import type { ChangeBase, ChunkBatch, EntryChunk } from "../../shard/protocol/scan.ts";
@@ -43,6 +44,7 @@ export interface OpenedScan extends HashRange {
   readonly at: number;
   readonly mark?: number;
   readonly delta?: { readonly isUnchanged: boolean };
+  readonly hasHookCalls?: true;
 }
 
 /** The dependencies of `ShardScan`. */
@@ -64,6 +66,9 @@ export class ShardScan {
   private readonly entries: BackupReader;
   /** False once the replica is found damaged. The view outlives one that is moved or merged away. */
   private readonly isSound: () => boolean;
+  /** Reads the hook calls that were pending, from a position on. */
+  private readonly hookCalls: (from: number, bytes: number) => Buffer | null;
+  private hookCallsRead = 0;
   private isClosed = false;
 
   /** `mark` names this moment for later requests with a `base`. @throws `NO_LEADER`, `SHARD_BUSY` */
@@ -92,7 +97,11 @@ export class ShardScan {
     this.host = host;
     this.shard = `${(replica ?? unbound)?.name}`;
     this.entries = new BackupReader(cursor, end);
+    const after = machine === undefined ? 0 : machine.hookCallsOwedAfter;
+    this.hookCalls = (from, bytes) =>
+      after === null ? null : cursor.hookEvents(after, from, bytes);
     this.opened = {
+      ...(new HookEventPage(this.hookCalls(0, 0)).count > 0 && { hasHookCalls: true }),
       ...{ reading, start, end, keys, changes, index, at: Date.now(), isSorted: true },
       ...(base && { mark }),
       ...(isDelta && { delta: { isUnchanged } }),
@@ -123,6 +132,15 @@ export class ShardScan {
       remainingBytes -= chunk.entries.length;
     }
     return { ...first, further };
+  }
+
+  /** Returns further pending hook calls as entries, or `null` at their end. @throws `NO_LEADER` */
+  nextHookCalls(): EntryChunk | null {
+    if (this.isClosed || !this.isSound()) throw scanEnded();
+    const page = new HookEventPage(this.hookCalls(this.hookCallsRead, BACKUP_PIECE_BYTES));
+    const chunk = page.toEntries();
+    this.hookCallsRead += chunk.count;
+    return chunk.count === 0 ? null : chunk;
   }
 
   close(): void {

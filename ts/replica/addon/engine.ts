@@ -153,7 +153,10 @@ class OpenEngine extends KeyCalls {
     const next = (bytes: number) =>
       readNativePage(() => this.native.nextPage(group, cursor, bytes));
     const { end, keys, changes, isDelta, isUnchanged } = cursor;
-    return { end, keys, changes, isDelta, isUnchanged, next, close: () => cursor.close() };
+    const hookEvents: NativeShardCursor["hookEvents"] = (...query) =>
+      callNative(() => cursor.hookEvents(...query));
+    const close = () => cursor.close();
+    return { end, keys, changes, isDelta, isUnchanged, next, hookEvents, close };
   }
 
   shardState(group: number): NativeShardState | null {

@@ -465,6 +465,12 @@ export class Leadership {
     return this.queues.inFlight.bytes + this.putBytes;
   }
 
+  /** The log index after which hook events are owed, or `null` if the hook is not `untilDone`. */
+  get hookCallsOwedAfter(): number | null {
+    const { observer } = this.context.shard;
+    return observer !== null && !observer.effect ? null : this.queues.mark.deliveredUpTo;
+  }
+
   get hookCallsWaiting(): number {
     const { hookQueue } = this.queues;
     return this.context.shard.observer === null ? hookQueue.storedCount : hookQueue.waiting;

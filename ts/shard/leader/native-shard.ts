@@ -269,6 +269,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return this.leadership.hookCallsWaiting;
   }
 
+  /** See `Leadership.hookCallsOwedAfter`. */
+  get hookCallsOwedAfter(): number | null {
+    return this.leadership.hookCallsOwedAfter;
+  }
+
   get changes(): number {
     return this.engine.shardInfo(this.group)?.changes ?? 0;
   }

@@ -93,6 +93,9 @@ export function writeBackupEntryHeader(
   writeValue(writer, size);
 }
 
+/** The size of an entry whose value is a pending hook call on its key. 0.5.0 rejects it. */
+export const HOOK_CALL_SIZE = -1;
+
 /** The expiry time of a deleted key in a restore point. Its value is `undefined`. */
 export const DELETED_AT = 1;
 

@@ -10,7 +10,7 @@ import { alarmTimes } from "../module/alarms.ts";
 import { isAmount } from "../module/command.ts";
 import type { ValuePerKey } from "../module/module.ts";
 import type { ShardEntry } from "./entry.ts";
-import { type EntryImage, readEntry } from "./entry-codec.ts";
+import { type EntryImage, HOOK_CALL_SIZE, readEntry } from "./entry-codec.ts";
 import type { PlacedReply, ShardCommand } from "./requests.ts";
 import type { HashRange } from "./status.ts";
 
@@ -38,7 +38,8 @@ type CurrentEntry = Pick<ShardEntry, "value" | "size"> &
  * Selects the entries to write and builds the reply. Skips entries that are outside the range or
  * expired at `now`. An expired one is still written if it has an alarm to fire first, as it would
  * after downtime, but it replaces no key unless the rule is `exact`. A taken entry without a value
- * deletes its key. Returns `null` if an entry is malformed.
+ * deletes its key. Returns `null` if an entry is malformed. Hook calls come in commands of
+ * their own, which are not idempotent.
  */
 export function planRestore(
   { entries, overwrite, keepExisting, exact }: Omit<PlaceCommand, "type">,
@@ -46,7 +47,12 @@ export function planRestore(
   now: number,
   find: (image: EntryImage) => CurrentEntry | undefined,
   module?: ValuePerKey,
-): { readonly taken: readonly EntryImage[]; readonly reply: PlacedReply } | null {
+): {
+  readonly taken: readonly EntryImage[];
+  readonly calls: readonly EntryImage[];
+  readonly reply: PlacedReply;
+} | null {
+  const calls: EntryImage[] = [];
   const taken: EntryImage[] = [];
   let equal = 0;
   let differing = 0;
@@ -57,6 +63,10 @@ export function planRestore(
     const image = readEntry(reader);
     if (!isEntry(image)) return null;
     if (image.hash < start || image.hash >= end) continue;
+    if (image.size === HOOK_CALL_SIZE) {
+      calls.push(image);
+      continue;
+    }
     if (isGone(image, now)) {
       if (exact && find(image)?.value !== undefined) {
         taken.push({ ...image, value: undefined, size: 0, ends: 0, alarms: null });
@@ -82,7 +92,7 @@ export function planRestore(
   if (differing > 0 && !overwrite && !keepExisting) taken.length = 0;
   const counts = { placed: taken.length - deleted, equal, ...(exact && { deleted }) };
   const conflicts = keepExisting ? { differing: 0, kept: differing } : { differing };
-  return { taken, reply: { type: "placed", start, end, ...counts, ...conflicts, example } };
+  return { taken, calls, reply: { type: "placed", start, end, ...counts, ...conflicts, example } };
 }
 
 /** Whether an entry's TTL has run out. */
@@ -129,5 +139,6 @@ function comparable(value: unknown): Buffer {
 
 function isEntry({ hash, fingerprint, size, value }: EntryImage): boolean {
   const isWhole = Number.isInteger(hash) && Number.isInteger(fingerprint);
+  if (size === HOOK_CALL_SIZE) return isWhole && value instanceof Uint8Array && value.length > 0;
   return isWhole && isAmount(size) && value !== undefined;
 }

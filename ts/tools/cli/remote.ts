@@ -76,7 +76,17 @@ export class RemoteCluster implements BackupSource {
       source: this,
       inspect: (keyspaces) => this.register("restore/inspect", keyspaces),
       begin: (keyspaces) => this.register("restore/begin", keyspaces),
-      hold: (keyspaces, by) => this.call("restore/hold", { keyspaces, by }),
+      hold: async (keyspaces, by) => {
+        const isNew = keyspaces.some(({ blocks, hasHookCalls }) => blocks ?? hasHookCalls);
+        await this.call(isNew ? "restore/block" : "restore/hold", { keyspaces, by }).catch(
+          (error) => {
+            if (error.code !== "NOT_FOUND" || !error.message.includes("restore/block")) throw error;
+            const message =
+              "this restore needs members that are newer than 0.5.0. Finish the upgrade first";
+            throw new RaftKVError("UPGRADE_REQUIRED", message);
+          },
+        );
+      },
       release: (keyspaces, by) =>
         this.call("restore/release", { keyspaces, by }, this.cleanupSignal()),
       mark: async ({ name, number }, step) => {

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use crate::encoding::{put_bytes, put_varint};
 use crate::entry::put_chunk;
 
-use super::Shard;
 use super::hook_event::{Delta, HookEvent, Image};
+use super::hook_queue::HookQueue;
+use super::{OwnedRecords, Shard};
 
 /// Once the views in a response exceed this size, no further view is added.
 const PAGE_VIEW_BYTES: usize = 4 * 1024 * 1024;
@@ -48,7 +49,24 @@ impl Shard {
     /// Returns a page of undelivered hook events.
     #[must_use]
     pub fn pending_hook_events(&self, query: HookEventQuery) -> HookEvents {
-        let (pending, bytes) = self.hooks.events_after(query.after);
+        HookEvents {
+            hashes: self.range.map_or(0, |own| own.end() - own.start()),
+            ..self.hooks.page(query)
+        }
+    }
+}
+
+impl OwnedRecords {
+    /// Returns a page of the hook events that were undelivered when the scan began.
+    #[must_use]
+    pub fn pending_hook_events(&self, query: HookEventQuery) -> HookEvents {
+        self.hooks.page(query)
+    }
+}
+
+impl HookQueue {
+    fn page(&self, query: HookEventQuery) -> HookEvents {
+        let (pending, bytes) = self.events_after(query.after);
         let mut out = Vec::new();
         // Each key's latest after image in this page, and whether the runtime has a view of it.
         let mut values: BTreeMap<&[u8], (Option<Image>, bool)> = BTreeMap::new();
@@ -60,7 +78,7 @@ impl Shard {
             let (before, has_view) = values
                 .remove(&*event.key)
                 .filter(|_| event.gap.is_none())
-                .unwrap_or_else(|| (self.hooks.before(event), false));
+                .unwrap_or_else(|| (self.before(event), false));
             let chunks = patch_of(event, before.as_ref()).filter(|_| query.has_views);
             let needs_view = chunks.is_some() && !has_view;
             if needs_view && view_bytes > PAGE_VIEW_BYTES {
@@ -89,7 +107,7 @@ impl Shard {
             commands: out,
             count: pending.len(),
             bytes,
-            hashes: self.range.map_or(0, |own| own.end() - own.start()),
+            hashes: 0,
             first: pending.first().map_or(0, |event| event.index),
         }
     }

@@ -103,6 +103,7 @@ impl Shard {
             scan: self.table.changed(Some(range), since.unwrap_or(0)),
             deleted: since.map(|since| marks.deleted.changed(Some(range), since)),
             damage: self.damage.clone(),
+            hooks: self.hooks.clone(),
         };
         marks.retain(&[&query.kept[..], &[query.mark]].concat());
         marks.marks.push(Mark {

@@ -5,6 +5,7 @@ use raft_kv_routing::HashRange;
 use crate::table::{DamageFlag, OrderedIndex, Record, Scan, Unreadable, overlay};
 
 use super::Shard;
+use super::hook_queue::HookQueue;
 
 /// A point-in-time scan of a shard's records in hash order.
 #[derive(Clone, Debug)]
@@ -19,6 +20,7 @@ pub struct OwnedRecords {
     /// The tombstones to merge in. A record replaces the tombstone of its key.
     pub(super) deleted: Option<Scan>,
     pub(super) damage: DamageFlag,
+    pub(super) hooks: HookQueue,
 }
 
 impl OwnedRecords {
@@ -107,6 +109,7 @@ impl Shard {
             changes: self.changes,
             scan: self.records(from, now_ms),
             deleted: None,
+            hooks: self.hooks.clone(),
             damage: self.damage.clone(),
         })
     }

@@ -1,14 +1,20 @@
 /** Reads pending hook events from the engine and tracks their delivery. */
+
 import {
   decodeValue,
+  encodeValue,
   type Key,
   type KeyIdentity,
   keyIdentity,
   Reader,
   readKey,
+  readValue,
+  Writer,
+  writeValue,
 } from "../../../base/codec/index.ts";
 import { readVarint } from "../../../base/codec/reader.ts";
 import { TAG } from "../../../base/codec/tags.ts";
+import { writeBytes } from "../../../base/codec/writer.ts";
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { ChunkedValue } from "../../cache/chunked-value.ts";
 import { HookView } from "../../cache/hook-view.ts";
@@ -16,6 +22,7 @@ import type { EntryWriter, ValueChunk } from "../../format/entry.ts";
 import { readAmount, readLong, readSized } from "../../format/fields.ts";
 import { decodeStoredValue } from "../../module/alarms.ts";
 import type { HookCall, ShardObserver } from "../../module/observer.ts";
+import { HOOK_CALL_SIZE, writeBackupEntryHeader } from "../../protocol/entry-codec.ts";
 
 /** Longest delay before the delivery of a hook event is recorded in the log. */
 export const HOOK_DELIVERED_MS_MAX = 500;
@@ -116,26 +123,56 @@ export class HookEventPage {
     while (r.at < r.bytes.length) {
       const index = readLong(r);
       const key = readKey(new Reader(readSized(r)));
-      const skips = isWanted?.(key) === false;
-      const encoded = readSized(r);
-      const hasEnded = encoded.length === 0;
-      const isAlarm = encoded[0] === TAG.alarms;
-      const argument =
-        hasEnded || skips ? undefined : decodeValue(encoded.subarray(isAlarm ? 1 : 0));
-      const alarm = isAlarm ? String(argument) : null;
-      let ret: unknown;
-      if (readVarint(r) === 1) {
-        // Skip the outcome kind: failed commands have no events.
-        readVarint(r);
-        const result = readSized(r);
-        if (!skips) ret = decodeValue(result);
-      }
-      const [before, sizeBefore, left, sizeAfter] =
-        r.bytes[r.at] === CHUNK_PATCH
-          ? this.follow(key)
-          : [...readValueAndSize(r, skips), ...readValueAndSize(r, skips)];
-      yield { index, key, argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm };
+      yield { index, key, ...this.readCall(r, key, isWanted?.(key) === false) };
     }
+  }
+
+  /**
+   * Encodes the events as backup entries. A restore logs each value as the argument of an event that
+   * changes nothing: the call's argument, where 0.5.0 stops reading, and then the whole call.
+   */
+  toEntries(): { readonly count: number; readonly entries: Uint8Array } {
+    const { reader: r } = this;
+    const writer = new Writer();
+    let count = 0;
+    for (; r.at < r.bytes.length; count++) {
+      readLong(r);
+      const [key, from] = [readSized(r), r.at];
+      const argument = readSized(new Reader(r.bytes, from));
+      this.readCall(r, undefined, true);
+      const head = argument.length === 0 ? encodeValue(undefined) : argument;
+      writeBackupEntryHeader(writer, { hash: 0, fingerprint: 0, size: HOOK_CALL_SIZE, ends: 0 });
+      writeBytes(writer, key);
+      writeValue(writer, new Uint8Array(Buffer.concat([head, r.bytes.subarray(from, r.at)])));
+    }
+    return { count, entries: writer.copy() };
+  }
+
+  private readCall(r: Reader, key: unknown, skips: boolean): Omit<HookCall, "key"> {
+    const encoded = readSized(r);
+    const hasEnded = encoded.length === 0;
+    const isAlarm = encoded[0] === TAG.alarms;
+    const rest = new Reader(encoded, isAlarm ? 1 : 0);
+    const argument = hasEnded || skips ? undefined : readValue(rest);
+    const alarm = isAlarm ? String(argument) : null;
+    const hasResult = readVarint(r) === 1;
+    let ret: unknown;
+    if (hasResult) {
+      // Skip the outcome kind: failed commands have no events.
+      readVarint(r);
+      const result = readSized(r);
+      if (!skips) ret = decodeValue(result);
+    }
+    const isRestored = !skips && !hasResult && rest.at < encoded.length;
+    const [before, sizeBefore, left, sizeAfter] =
+      r.bytes[r.at] === CHUNK_PATCH
+        ? this.follow(key)
+        : [
+            ...readValueAndSize(r, skips || isRestored),
+            ...readValueAndSize(r, skips || isRestored),
+          ];
+    if (isRestored) return this.readCall(rest, key, false);
+    return { argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm };
   }
 
   private follow(key: unknown): [unknown, number, unknown, number] {

@@ -1,8 +1,10 @@
 /** One step of a restore or an import: writes a batch of backup entries. */
+
 import { LIGHT_VALUE_BYTES_MAX } from "../../../base/limits.ts";
-import { Refusal } from "../../../replica/machine/machine.ts";
+import { Refusal, type Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { Call } from "../../commands/calls.ts";
+import { type Answer, type EntryWriter, notYet } from "../../format/entry.ts";
 import type { EntryImage } from "../../protocol/entry-codec.ts";
 import {
   isExpired,
@@ -10,7 +12,7 @@ import {
   type PlaceCommand,
   planRestore,
 } from "../../protocol/restore.ts";
-import { applyBulk, type BulkOperationsContext, resultOf } from "./bulk-entries.ts";
+import { applyBulk, type BulkOperationsContext, isAnswered, resultOf } from "./bulk-entries.ts";
 
 /** Returns `false` if it must run again after the work that it has just started. */
 export function place(context: BulkOperationsContext, call: Call, command: PlaceCommand): boolean {
@@ -31,6 +33,10 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
   const plan = planRestore(command, range(), now, find, context.module());
   if (plan === null) {
     settled(call, new Refusal("REJECTED", MALFORMED_ENTRY));
+    return true;
+  }
+  if (plan.calls.length > 0) {
+    addHookCalls(context, call, plan.calls, resultOf(plan.reply));
     return true;
   }
   for (const { key, value } of plan.taken) {
@@ -63,4 +69,37 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     },
   );
   return true;
+}
+
+/** Logs each call as the hook event of a mutation that changes nothing. */
+function addHookCalls(
+  context: BulkOperationsContext,
+  call: Call,
+  calls: readonly EntryImage[],
+  result: Result,
+): void {
+  const { queues, keys, observer, settled } = context;
+  const first = calls[0] as EntryImage;
+  if (isAnswered(context, call, keys.ofImage(first))) return;
+  call.result = result;
+  const keep = (writer: EntryWriter, image: EntryImage, commands: readonly Call[]) => {
+    const { identity, version } = queues.values.refresh(keys.ofImage(image));
+    const unchanged = { identity, version, load: 0, value: undefined, size: 0, endsAfter: 0 };
+    writer.addMutation(unchanged, "keep", commands);
+  };
+  const write = (writer: EntryWriter) => {
+    // The command has a mutation of its own, or its result would become that of an event.
+    keep(writer, first, [call]);
+    for (const image of calls) {
+      keep(writer, image, []);
+      writer.addHook(image.value as Uint8Array);
+    }
+  };
+  const onResult = (effect: unknown) => {
+    if (observer()?.effect !== undefined) queues.hookQueue.announce(calls.length);
+    const answer = effect === undefined ? result : (effect as readonly Answer[])[0];
+    settled(call, typeof answer === "symbol" ? notYet() : answer);
+  };
+  queues.send({ call, write, onResult });
+  queues.flush();
 }

@@ -135,7 +135,16 @@ function showCounts(screen: Screen, view: RestoreView, settings: RestoreSettings
   const { exact, prefix } = settings;
   const columns = exact ? [...RESTORED, DELETED] : RESTORED;
   screen.table(columns, view.keyspaces, "there is no keyspace to restore");
-  for (const { name, replacedJobs, addedIndexes, skippedIndexes, note } of view.keyspaces) {
+  for (const {
+    name,
+    replacedJobs,
+    addedIndexes,
+    skippedIndexes,
+    hookCalls,
+    note,
+  } of view.keyspaces) {
+    if (hookCalls)
+      screen.line(`${name}: ${pluralize(hookCalls, "pending hook call")} from the backup`);
     if (replacedJobs)
       warn(screen, `${name}: the saved jobs replace its ${pluralize(replacedJobs, "job")}`);
     if (addedIndexes) screen.line(`${name}: indexes added: ${addedIndexes.join(", ")}`);
