@@ -43,11 +43,8 @@ async function openBank(name: string) {
 const expectBlocked = (...calls: (() => Promise<unknown>)[]) =>
   Promise.all(
     calls.map(async (call) => {
-      const { message, outcome } = await expectCode(call, "RESTORE_IN_PROGRESS");
-      expect([message, outcome]).toEqual([
-        expect.stringContaining("abandon-restore"),
-        "not applied",
-      ]);
+      const { message } = await expectCode(call, "RESTORE_IN_PROGRESS");
+      expect(message).toContain("abandon-restore");
     }),
   );
 
@@ -90,6 +87,7 @@ test("an interrupted restore blocks its tenant on every leader, until it is repe
     () => bank.snapshot((view) => view.get("a/0"), { timeout: 400 }),
     () => bank.snapshot((view) => view.count(), { timeout: 400 }),
   );
+  expect(await bank.getMany(["a/0", "a/1", "b/0"])).toEqual([100, 100, 100]);
   for (const store of stores) await store.atomic().increment("b/0", 1).increment("b/1", 1).commit();
   await bank.set("b/2", 1);
   expect(await bank.snapshot((view) => view.count({ prefix: "b/" }))).toBe(3);

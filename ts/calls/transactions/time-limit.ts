@@ -99,6 +99,8 @@ export class TimeLimit {
   /** Records a failed attempt, and waits before the next unless that will queue for its locks. */
   async backOff(failure: AttemptFailure, outcome: Outcome = "not applied"): Promise<void> {
     this.note(failure);
+    // An attempt that is in flight at the timeout would make the outcome unknown.
+    if (failure === "restoring" && this.isEnding) throw this.error(outcome, {});
     const delayMs = BACKOFF.delayMs(this.retries++) * Math.random();
     if (failure !== "locked") await pause(Math.min(delayMs, this.leftMs), this.signal);
     this.check(outcome);
