@@ -58,14 +58,12 @@ function tryToKill(id: number): void {
   }
 }
 
-test("generates the deployment guide's Kubernetes manifest, with a valid name", async () => {
+test("generates the example's Kubernetes manifest, with a valid name", async () => {
   const folder = join(scratchDirectory(), "1st_shop.example");
   await raftKv(["init", folder]);
   const manifest = readFileSync(join(folder, "kubernetes.yaml"), "utf8");
-  const guide = readFileSync(join(ROOT, "docs/operations/deployment.md"), "utf8");
-  expect(guide.replaceAll("my-service", "app-1st-shop-example")).toContain(
-    `yaml\n${manifest}\`\`\``,
-  );
+  const example = readFileSync(join(ROOT, "examples/service/kubernetes.yaml"), "utf8");
+  expect(manifest).toBe(example.replaceAll("my-service", "app-1st-shop-example"));
   const documents = parseAllDocuments(manifest);
   expect(documents.flatMap(({ errors }) => errors)).toEqual([]);
   // The image does not run as root, so it can write to a new volume only through this group.
