@@ -28,16 +28,20 @@ const CHUNK = randomBytes(MIB);
 /** A keyspace of two shards, with one key per MiB. `onChunk` gets the number of chunks read. */
 function source(mebibytes: number, onChunk: (read: number) => unknown = () => {}): BackupSource {
   const keyspaces = [{ name: "carts", policy: { maxShards: 2 }, replicas: 1, shards: [] }];
-  let [left, read] = [0, 0];
+  const left = new Map<string, number>();
+  let read = 0;
   return {
     describe: async () => ({ clusterName: "shop", clusterId: "id", keyspaces }),
     async open(_, start) {
-      left = mebibytes / 2;
+      const [reading, keys] = [`${start}`, mebibytes / 2];
+      left.set(reading, keys);
       const about = { shard: `carts_${start}`, node: "a", at: new Date().toISOString() };
-      return { reading: "1", start, end: start + HASH_END / 2, index: 1, keys: left, ...about };
+      return { reading, start, end: start + HASH_END / 2, index: 1, keys, ...about };
     },
-    async next() {
-      if (left-- === 0) return null;
+    async next(reading) {
+      const keys = left.get(reading) ?? 0;
+      if (keys === 0) return null;
+      left.set(reading, keys - 1);
       await onChunk(++read);
       return { count: 1, entries: CHUNK };
     },
