@@ -24,6 +24,8 @@ const LATE_MS = 300;
 const INTERVAL_FACTOR = 3;
 /** The interval after a long pause exceeds it by at most this much. */
 const INTERVAL_EXTRA_MS_MAX = 100;
+/** Snapshots of fewer shards keep beginning new intervals, so all shards may never be free at once. */
+const INTERVAL_WAITS_MAX = 3;
 /** The longest wait for a shard's clock to reach the snapshot's time. */
 const CLOCK_WAIT_MS_MAX = 50;
 
@@ -213,9 +215,11 @@ export class SnapshotParticipant {
   }
 
   private async prepare(groups: readonly number[], purpose: Purpose, ignoresLocks: boolean) {
-    // Only a snapshot that has passed this point can begin another interval, so the loop ends.
-    while (stopsWrites(purpose) && groups.some((group) => this.intervals.has(group)))
-      await Promise.all(groups.map((group) => this.intervals.get(group)));
+    for (let waits = 0; stopsWrites(purpose) && waits < INTERVAL_WAITS_MAX; waits++) {
+      const intervals = groups.flatMap((group) => this.intervals.get(group) ?? []);
+      if (intervals.length === 0) break;
+      await Promise.all(intervals);
+    }
     const readiness = { time: 0, leaderless: [] as number[], stuck: [] as number[] };
     const prepareShard = async (group: number) => {
       // This also wakes an idle shard, before any transaction has to wait for that.

@@ -1,12 +1,13 @@
 /** Views and pauses do not outlast the processes that asked for them. */
 import { expect, it, vi } from "vitest";
 import { SNAPSHOT_CALL } from "../../../../ts/calls/read/snapshot-reads.ts";
+import { SnapshotParticipant } from "../../../../ts/cluster/snapshots/participant.ts";
 import { openStore } from "../../../../ts/index.ts";
 import { newClient, startMembers } from "../../clients/members.ts";
 import { expectCode } from "../support/errors.ts";
 import { coreOf, gatewayCoreOf, lifecycleOf } from "../support/internals.ts";
 import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
-import { eventually } from "../support/waiting.ts";
+import { eventually, sleep, waitForShards } from "../support/waiting.ts";
 
 vi.mock("../../../../ts/base/limits.ts", async (original) => ({
   ...(await original<object>()),
@@ -53,4 +54,34 @@ it("every process of a shared node takes snapshots", async () => {
     });
     expect(read).toEqual([2 * n - 1, n, undefined]);
   }
+});
+
+it("back-to-back snapshots of single keyspaces do not starve a backup of all", async () => {
+  const node = await openNode();
+  const names = Array.from({ length: 8 }, (_, at) => `store-${at}`);
+  const policy = { minShards: 2, maxShards: 2 };
+  const stores = await Promise.all(names.map((name) => openStore({ kv: node.kv, name, policy })));
+  for (const name of names) await waitForShards(node, name, 2);
+  let isOver = false;
+  const readers = stores.map(async (store, at) => {
+    // Readers in lockstep would all be between two snapshots at once.
+    await sleep(at);
+    while (!isOver) await store.snapshot(() => undefined);
+  });
+  await sleep(50);
+  using runs = vi.spyOn(SnapshotParticipant.prototype, "run");
+  const count = (step: string) => runs.mock.calls.filter(([, name]) => name === step).length;
+  const backup = node.fleet.admin.backup(scratchDirectory());
+  const overtakers = () => {
+    const steps = runs.mock.calls;
+    const asked = steps.findIndex((args) => args[1] === "prepare" && args[3] === "backup");
+    const paused = steps.findIndex((args) => args[1] === "pause" && args[4] === "backup");
+    const between = asked === -1 ? [] : steps.slice(asked, paused === -1 ? undefined : paused);
+    return between.filter(([, step]) => step === "pause").length;
+  };
+  const most = 30 * stores.length;
+  await eventually("the backup's turn", () => count("pin") > 0 || overtakers() > most);
+  isOver = true;
+  await Promise.all([backup, ...readers]);
+  expect(overtakers()).toBeLessThanOrEqual(most);
 });
