@@ -141,7 +141,7 @@ export class ClusterSource implements BackupSource {
     coordinator: SnapshotCoordinator,
     keyspaces: readonly ScannedKeyspace[],
   ): Promise<ScannedSnapshot> {
-    const omissions = new Omissions(keyspaces);
+    const omissions = new Omissions(keyspaces, (name) => this.ports.isBound(name));
     const { ranges, ...handle } = await this.retry(() =>
       coordinator.openScans(omissions.remaining).catch((error: unknown) => {
         omissions.record(error);
@@ -180,29 +180,42 @@ export class ClusterSource implements BackupSource {
 class Omissions {
   readonly omitted: Omission[] = [];
   remaining: readonly ScannedKeyspace[];
+  private readonly isBound: (keyspace: string) => boolean;
   /** By keyspace, the time since it has been unreadable. */
   private failing = new Map<string, Deadline>();
 
-  constructor(keyspaces: readonly ScannedKeyspace[]) {
+  constructor(keyspaces: readonly ScannedKeyspace[], isBound: (keyspace: string) => boolean) {
     this.remaining = keyspaces;
+    this.isBound = isBound;
   }
 
   /** Takes the error of an attempt. */
   record(error: unknown): void {
     const failing = new Map<string, Deadline>();
-    for (const [{ keyspace, name }, kind] of error instanceof ShardsUnavailable
-      ? error.obstacles
-      : []) {
-      // Unless a shard is lost, a stuck transaction will finish.
-      if (kind === "stuck" && this.omitted.length === 0) continue;
-      const deadline = this.failing.get(keyspace) ?? new Deadline(OMISSION_WAIT_MS);
-      failing.set(keyspace, deadline);
-      const wanted = this.remaining.find((it) => it.name === keyspace);
+    for (const omission of this.lastingObstacles(error)) {
+      const deadline = this.failing.get(omission.name) ?? new Deadline(OMISSION_WAIT_MS);
+      failing.set(omission.name, deadline);
+      const wanted = this.remaining.find(({ name }) => name === omission.name);
       if (!wanted?.isOptional || !deadline.isOver()) continue;
       this.remaining = this.remaining.filter((it) => it !== wanted);
-      this.omitted.push({ name: keyspace, reason: `${name} cannot be read: ${OBSTACLE[kind]}` });
+      this.omitted.push(omission);
     }
     this.failing = failing;
+  }
+
+  /** Transactions, splits and conversions finish, unless a shard is lost or lacks its module. */
+  private lastingObstacles(error: unknown): Omission[] {
+    if (error instanceof ShardsUnavailable) {
+      const mayStayStuck =
+        this.omitted.length > 0 || this.remaining.some(({ name }) => !this.isBound(name));
+      return error.obstacles
+        .filter(([, kind]) => kind !== "stuck" || mayStayStuck)
+        .map(([{ keyspace, name }, kind]) => {
+          return { name: keyspace, reason: `${name} cannot be read: ${OBSTACLE[kind]}` };
+        });
+    }
+    const { keyspace: name, message: reason } = error as RaftKVError;
+    return name === undefined || this.isBound(name) ? [] : [{ name, reason }];
   }
 }
 

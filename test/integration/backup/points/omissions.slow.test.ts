@@ -1,15 +1,19 @@
 /** Restore points leave out the keyspaces that they cannot read, and say so. */
-import { expect, it } from "vitest";
+import { expect, it, vi } from "vitest";
 import { listPoints } from "../../../../ts/admin/backup-file/points/catalog.ts";
 import { expirePoints } from "../../../../ts/admin/backup-file/points/expire.ts";
-import { openStore } from "../../../../ts/index.ts";
+import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
+import { ShardTransactions } from "../../../../ts/shard/leader/transactions/shard-transactions.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { raftKv } from "../../cli/support.ts";
+import { freeAddresses, QUICK_CLUSTER } from "../../node/support/cluster.ts";
+import { expectCode } from "../../node/support/errors.ts";
 import { metricOf } from "../../node/support/metrics.ts";
 import { counterModule } from "../../node/support/modules.ts";
-import { openNode, scratchDirectory } from "../../node/support/nodes.ts";
+import { newNode, openNode, scratchDirectory } from "../../node/support/nodes.ts";
+import { waitForPlacement } from "../../node/support/placement.ts";
 import { collect, eventually, sleep } from "../../node/support/waiting.ts";
-import { addPoint, contentOf, newStorage } from "./support.ts";
+import { addPoint, contentOf, newStorage, writeNext } from "./support.ts";
 
 it("the last point with a keyspace that nobody opens stays until the keyspace is back", async () => {
   const [dataDir, storage] = [scratchDirectory(), newStorage()];
@@ -43,6 +47,8 @@ it("the last point with a keyspace that nobody opens stays until the keyspace is
   };
   expect(await expire()).toEqual([whole, { ...partial, omitted: ["retired"] }]);
   expect(await contentOf(storage.location, { time: whole.time })).toEqual(content);
+  // The points around that time have expired, and this one may be months older.
+  await expectCode(() => contentOf(storage.location, { time: partial.time - 1 }), "NOT_FOUND");
 
   await node.kv.openKeyspace("retired", counterModule);
   const again = await addPoint(node, storage);
@@ -79,4 +85,37 @@ it("a lost shard stops only its own keyspace's points, which the status names", 
   expect(status.warnings).toContainEqual(expect.stringContaining("points leave out scratch"));
   expect(metricOf(await fleet.metrics(), "restore_point_omitted_keyspaces")).toBe(1);
   expect(Object.keys(await contentOf(backup.to))).toEqual(["store"]);
+});
+
+it("an unopened keyspace with an unfinished transaction does not stop the others' points", async () => {
+  const directories = [0, 1, 2].map(() => scratchDirectory());
+  const seeds = await freeAddresses(3);
+  const start = async (keyspaces: readonly string[]) => {
+    const nodes = seeds.map((listen, at) =>
+      newNode({ ...QUICK_CLUSTER, dataDir: directories[at], listen, seeds }),
+    );
+    await Promise.all(nodes.map(({ fleet }, at) => fleet.activate("abc"[at] as string)));
+    for (const { kv } of nodes) {
+      await kv.init();
+      for (const name of keyspaces) await kv.openKeyspace(name, counterModule);
+    }
+    return nodes as [RaftKVNode];
+  };
+  const before = await start(["retired", "used"]);
+  await waitForPlacement(before);
+  {
+    const { handle } = ShardTransactions.prototype;
+    using spy = vi.spyOn(ShardTransactions.prototype, "handle");
+    spy.mockImplementation(function (this: ShardTransactions, ...given) {
+      const isResolving = ["resolve", "recover"].includes(given[0].type);
+      return isResolving ? new Promise(() => undefined) : handle.apply(this, given);
+    });
+    await before[0].kv.atomic().command("retired", 1, "add").command("used", 1, "add").commit();
+    await Promise.all(before.map((node) => node.close()));
+  }
+  const [node] = await start(["used"]);
+  const leader = async () => (await node.fleet.admin.shards("retired"))[0]?.leader;
+  await eventually("a leader without the module", leader);
+  const { omitted } = await writeNext(node, newStorage());
+  expect(omitted).toEqual([{ name: "retired", reason: expect.stringContaining("transactions") }]);
 });

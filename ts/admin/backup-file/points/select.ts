@@ -95,9 +95,11 @@ function isUpTo(point: PointSummary, time: number): boolean {
 }
 
 async function numberAt(catalog: Catalog, time: number): Promise<number> {
-  const points = await catalog.points();
-  const exact = points.find((point) => point.time === time);
+  const all = await catalog.points();
+  const exact = all.find((point) => point.time === time);
   if (exact !== undefined) return exact.number;
+  // A point that outlives its successors may be much older than the state at `time`.
+  const points = all.filter(({ number }) => number >= catalog.oldest);
   const found = points.findLast((point) => point.endTime <= time);
   if (found !== undefined) {
     if (points.every((it) => it.number > found.number || it.endTime <= time)) return found.number;
