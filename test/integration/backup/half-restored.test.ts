@@ -1,12 +1,16 @@
 /** Nobody builds on the keys that a restore is overwriting. */
 
 import { join } from "node:path";
+import { Readable } from "node:stream";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { openStore, type RestoreOptions } from "../../../ts/index.ts";
+import { importRecords } from "../../../ts/admin/import-export/import.ts";
+import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
+import { openStore, RaftKVError, type RestoreOptions } from "../../../ts/index.ts";
 import type { LocalKeyspaces } from "../../../ts/node/keyspaces/local-keyspaces.ts";
 import { scopeOf } from "../../../ts/shard/protocol/restore-scope.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import { linesOf } from "../import-export/support.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { coreOf, lifecycleOf } from "../node/support/internals.ts";
 import { scratchDirectory } from "../node/support/nodes.ts";
@@ -76,6 +80,15 @@ test("an interrupted restore blocks its tenant on every leader, until it is repe
   const { stores, bank, admin, restore, interrupt } = await openBank("tenants");
   await interrupt({ exact: true, prefix: "a/" });
   const backup = expectBlocked(() => admin.backup(join(scratchDirectory(), "backup")));
+  const load = (key: string) => {
+    const target = new ClusterTarget(lifecycleOf(cluster.nodes[1]!).adminPorts());
+    const lines = Readable.from([Buffer.from(linesOf([{ key, value: 1 }]))]);
+    const keyspace = { name: "tenants", policy: {}, replicas: 3 };
+    const options = { overwrite: true, isDryRun: false, onProgress: () => undefined };
+    const source = new JsonLinesSource(lines, "input");
+    return importRecords(source, target, { keyspace, isStore: true }, options);
+  };
+  const imported = expectBlocked(() => load("a/0"));
   await cluster.split("tenants");
   await expectBlocked(
     ...stores.flatMap((store) => [
@@ -90,13 +103,14 @@ test("an interrupted restore blocks its tenant on every leader, until it is repe
   expect(await bank.getMany(["a/0", "a/1", "b/0"])).toEqual([100, 100, 100]);
   for (const store of stores) await store.atomic().increment("b/0", 1).increment("b/1", 1).commit();
   await bank.set("b/2", 1);
-  expect(await bank.snapshot((view) => view.count({ prefix: "b/" }))).toBe(3);
+  await load("b/3");
+  expect(await bank.snapshot((view) => view.count({ prefix: "b/" }))).toBe(4);
   await bank.clear({ prefix: "b/" });
   // Neither of these restores completes the interrupted one.
   await restore({ exact: true, prefix: "b/" });
   await restore({});
   expect((await admin.status()).problems.join()).toMatch(/writes.* tenants wait .*abandon-restore/);
-  await backup;
+  await Promise.all([backup, imported]);
 
   const waiting = stores.flatMap((store, at) => [1, 2, 3].map((it) => store.set(`a/${at}`, it)));
   await restore({ exact: true, prefix: "a/" });
@@ -138,4 +152,26 @@ test("a later leader that has not heard of the hold takes no write", async () =>
   // A restore that has lost its hold must not report success.
   await admin.abandonRestore();
   await expectCode(() => target.release(held, "restore"), "BACKUP_FAILED");
+});
+
+test("a keyspace that cannot be held or released does not leave the others blocked", async () => {
+  const [first] = cluster.nodes;
+  const { kv, fleet } = first!;
+  await openStore({ kv, name: "unavailable" });
+  const store = await openStore({ kv, name: "sound" });
+  const target = new ClusterTarget(lifecycleOf(first!).adminPorts());
+  const hold = (...names: string[]) =>
+    target.hold(
+      names.map((name) => ({ name, blocks: scopeOf(undefined) })),
+      "restore",
+    );
+  await expectCode(() => hold("sound", "removed"), "NO_SUCH_KEYSPACE");
+  expect(await fleet.admin.abandonRestore()).toEqual([]);
+
+  await hold("unavailable", "sound");
+  using marks = vi.spyOn(ClusterTarget.prototype, "mark");
+  marks.mockRejectedValueOnce(new RaftKVError("NO_LEADER", "its shard is lost"));
+  await expectCode(() => fleet.admin.abandonRestore(), "NO_LEADER");
+  await store.set("key", 1, BRIEFLY);
+  expect(await fleet.admin.abandonRestore()).toEqual(["unavailable"]);
 });

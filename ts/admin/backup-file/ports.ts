@@ -199,6 +199,12 @@ export interface HeldKeyspace extends Registration {
   readonly hasHookCalls?: boolean | undefined;
 }
 
+/** How entries are written. */
+export interface PlacementRule extends ConflictRule {
+  /** Like any write, an import waits for the keys that a restore overwrites. */
+  readonly isImport?: boolean;
+}
+
 /** A cluster to restore into. */
 export interface RestoreTarget {
   /** Reads its current keys. */
@@ -221,5 +227,5 @@ export interface RestoreTarget {
    * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
    * value is skipped instead of being a conflict.
    */
-  place(keyspace: Registration, entries: Uint8Array, rule: ConflictRule): Promise<PlacedEntries>;
+  place(keyspace: Registration, entries: Uint8Array, rule: PlacementRule): Promise<PlacedEntries>;
 }

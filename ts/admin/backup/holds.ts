@@ -1,6 +1,6 @@
 /** Sets and ends the holds of restores and imports, and keeps backups out of their scope. */
 
-import { decodeValue } from "../../base/codec/index.ts";
+import { decodeValue, type Key } from "../../base/codec/index.ts";
 import type { BlockedKeys, KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { isTransient, RaftKVError } from "../../base/errors.ts";
 import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
@@ -18,6 +18,7 @@ import {
   type PlacedReply,
   shardCommand,
 } from "../../shard/protocol/requests.ts";
+import { blocksKey } from "../../shard/protocol/restore-scope.ts";
 import type {
   HeldKeyspace,
   Registration,
@@ -40,24 +41,21 @@ export async function holdKeyspaces(
   const blocking = keyspaces.filter((it) => blockedBy(ports, it));
   if (blocking.length > 0 || keyspaces.some((it) => it.hasHookCalls)) await checkMembers(ports);
   const free = new Set<string>();
-  await changeHolds(ports, keyspaces, (hold, own, name) => {
-    if (hold?.blocks === undefined && hold?.by !== "restore") free.add(name);
-    else free.delete(name);
-    // The end of an import must not release an unfinished restore.
-    if (by === "import" && hold?.by === "restore") return hold;
-    const others = hold?.blocks?.filter((it) => !covers(own, it)) ?? [];
-    const blocks = own ? [...others, own] : others;
-    return { by, since: Date.now(), ...(blocks.length > 0 && { blocks }) };
-  });
   try {
+    await changeHolds(ports, keyspaces, (hold, own, name) => {
+      if (hold?.blocks === undefined && hold?.by !== "restore") free.add(name);
+      else free.delete(name);
+      // The end of an import must not release an unfinished restore.
+      if (by === "import" && hold?.by === "restore") return hold;
+      const others = hold?.blocks?.filter((it) => !covers(own, it)) ?? [];
+      const blocks = own ? [...others, own] : others;
+      return { by, since: Date.now(), ...(blocks.length > 0 && { blocks }) };
+    });
     await Promise.all(blocking.map((keyspace) => drain(ports, keyspace, signal)));
   } catch (error) {
-    // Nothing has been written, so an unavailable shard must not leave the others blocked.
-    await releaseKeyspaces(
-      ports,
-      keyspaces.filter(({ name }) => free.has(name)),
-      by,
-    );
+    // Nothing has been written, so one unavailable keyspace must not leave the others blocked.
+    const undone = keyspaces.filter(({ name }) => free.has(name));
+    await changeHolds(ports, undone, (hold, own) => without(hold, by, own));
     throw error;
   }
 }
@@ -73,10 +71,44 @@ export async function releaseKeyspaces(
       const message = `keyspace ${keyspace} took writes before the restore had finished, because it was abandoned or another one ended`;
       throw new RaftKVError("BACKUP_FAILED", message, { keyspace });
     }
-    if (hold?.by !== by) return hold;
-    const blocks = hold.blocks?.filter((it) => !covers(own, it)) ?? [];
-    return blocks.length === 0 ? null : { ...hold, blocks };
+    return without(hold, by, own);
   });
+}
+
+/** What remains of a hold when one restore or import ends. */
+function without(
+  hold: RestoreHold | null,
+  by: RestoreHold["by"],
+  own: BlockedKeys | undefined,
+): RestoreHold | null {
+  if (hold?.by !== by) return hold;
+  const blocks = hold.blocks?.filter((it) => !covers(own, it)) ?? [];
+  return blocks.length === 0 ? null : { ...hold, blocks };
+}
+
+/** Runs a change of holds on every keyspace, whichever fail, and tells the members. */
+export async function changeEach<K>(
+  ports: AdminPorts,
+  keyspaces: readonly K[],
+  change: (keyspace: K) => Promise<unknown>,
+): Promise<void> {
+  const changes = keyspaces.map(change);
+  await Promise.allSettled(changes);
+  await ports.spreadHolds();
+  await Promise.all(changes);
+}
+
+/** Waits while a restore blocks one of these keys. @throws `RESTORE_IN_PROGRESS` */
+export async function untilUnblocked(
+  ports: AdminPorts,
+  keyspace: string,
+  entries: readonly { readonly key: Key }[],
+): Promise<void> {
+  for (const deadline = new Deadline(DEFAULT_CALL_MS); ; await pause(BACKUP_OWNER_POLL_MS)) {
+    const blocks = ports.directory().keyspaces.get(keyspace)?.settings.hold?.blocks;
+    if (blocks === undefined || !entries.some(({ key }) => blocksKey(blocks, key))) return;
+    if (deadline.isOver()) throw callError("RESTORE_IN_PROGRESS", "not applied", { keyspace });
+  }
 }
 
 /** Lets `snapshots` take a snapshot only while no restore overwrites its keys, and else throw `RESTORE_IN_PROGRESS`. */
@@ -170,8 +202,7 @@ async function changeHolds(
         error.code === "INDEX_CONFLICT" ? changeOne(keyspace) : Promise.reject(error),
       );
   };
-  await Promise.all(keyspaces.map(changeOne));
-  await ports.spreadHolds();
+  await changeEach(ports, keyspaces, changeOne);
 }
 
 /** Waits until each shard has logged the hold's version, and has finished its earlier writes. */

@@ -30,6 +30,7 @@ import { isSavedGroup, savedNameOf } from "../backup-file/group-names.ts";
 import type {
   HeldKeyspace,
   PlacedEntries,
+  PlacementRule,
   Registration,
   RestoreStep,
   RestoreTarget,
@@ -39,7 +40,7 @@ import type {
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
-import { holdKeyspaces, releaseKeyspaces } from "./holds.ts";
+import { changeEach, holdKeyspaces, releaseKeyspaces, untilUnblocked } from "./holds.ts";
 import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
@@ -171,11 +172,18 @@ export class ClusterTarget implements RestoreTarget {
     });
   }
 
-  place(
+  async place(
     keyspace: Registration,
     entries: Uint8Array,
-    { overwrite, keepExisting, exact }: ConflictRule,
+    { overwrite, keepExisting, exact, isImport }: PlacementRule,
   ): Promise<PlacedEntries> {
+    // Shards cannot tell an import's entries from those of the restore that blocks them.
+    if (isImport && findRegistered(this.ports, keyspace, "restore").settings.hold?.blocks)
+      await untilUnblocked(
+        this.ports,
+        keyspace.name,
+        this.hashEntries(keyspace, entries, undefined),
+      );
     const rule = {
       overwrite,
       ...(keepExisting && { keepExisting }),
@@ -218,11 +226,10 @@ export class ClusterTarget implements RestoreTarget {
     const { ports } = this;
     await ports.directoryCommand(emptyReport(Date.now()));
     const held = [...ports.directory().keyspaces.values()].filter(({ settings }) => settings.hold);
-    for (const { name, number } of held) {
+    await changeEach(ports, held, async ({ name, number }) => {
       await this.mark({ name, number }, "finish");
       await ports.directoryCommand({ type: "setKeyspaceOptions", name, options: { hold: null } });
-    }
-    await ports.spreadHolds();
+    });
     await syncFleet(ports);
     const groups = heldGroups(ports.fleet());
     await holdPoints(ports, ports.fleet().restorePoints?.heldGroups ?? [], false);

@@ -105,6 +105,7 @@ export function backupRoutes(
           overwrite: body.overwrite === true,
           keepExisting: body.keepExisting === true,
           exact: body.exact === true,
+          ...(body.isImport === true && { isImport: true }),
         }),
       ),
     ),

@@ -92,7 +92,7 @@ export async function importRecords(
   const write = async ({ count, entries }: ImportChunk) => {
     // Registering late keeps an unreadable input from creating a keyspace.
     registration ??= register();
-    const rule = { overwrite, keepExisting: !overwrite };
+    const rule = { overwrite, keepExisting: !overwrite, isImport: true };
     const reply = await target.place(await registration, entries, rule);
     const { placed, equal, differing, kept = 0, example } = reply;
     counts.created += placed - differing;
