@@ -2,10 +2,11 @@
 
 import { join } from "node:path";
 import { Readable } from "node:stream";
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { importRecords } from "../../../ts/admin/import-export/import.ts";
 import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
+import { TransactionRouter } from "../../../ts/calls/transactions/router.ts";
 import { openStore, RaftKVError, type RestoreOptions } from "../../../ts/index.ts";
 import type { LocalKeyspaces } from "../../../ts/node/keyspaces/local-keyspaces.ts";
 import { scopeOf } from "../../../ts/shard/protocol/restore-scope.ts";
@@ -47,8 +48,9 @@ async function openBank(name: string) {
 const expectBlocked = (...calls: (() => Promise<unknown>)[]) =>
   Promise.all(
     calls.map(async (call) => {
-      const { message } = await expectCode(call, "RESTORE_IN_PROGRESS");
+      const { message, outcome } = await expectCode(call, "RESTORE_IN_PROGRESS");
       expect(message).toContain("abandon-restore");
+      expect(outcome).toBe("not applied");
     }),
   );
 
@@ -116,6 +118,21 @@ test("an interrupted restore blocks its tenant on every leader, until it is repe
   await restore({ exact: true, prefix: "a/" });
   await Promise.all(waiting);
   expect(await bank.getMany(ACCOUNTS.slice(0, 4))).toEqual([3, 3, 3, 100]);
+});
+
+test("a blocked transaction has no decision in flight at its timeout", async () => {
+  const { bank, admin, interrupt } = await openBank("undecided");
+  await interrupt({ overwrite: true });
+  const send = vi.spyOn(TransactionRouter.prototype, "send");
+  onTestFinished(() => send.mockRestore());
+  await expectBlocked(() => bank.atomic().increment("a/0", 1).commit(BRIEFLY));
+  expect(send.mock.calls.filter(([, { type }]) => type === "decide")).toHaveLength(1);
+
+  const waiting = bank.atomic().increment("a/0", 1).commit();
+  await expectBlocked(() => bank.transaction((it) => it.get("a/1"), BRIEFLY));
+  await admin.abandonRestore();
+  await waiting;
+  expect(await bank.get("a/0")).toBe(101);
 });
 
 test("a restore that adds missing keys blocks nothing, and an abandoned one no longer does", async () => {

@@ -32,6 +32,9 @@ import { ReservedBatches } from "./reserved-batches.ts";
 import type { TransactionRouter } from "./router.ts";
 import type { TimeLimit } from "./time-limit.ts";
 
+/** The failures of a dry run that do not show that a restore has ended. */
+const RESTORE_MAY_REMAIN = ["restoring", "moved", "unavailable"] as const;
+
 /** The coordinator's dependencies on its node. */
 export interface CoordinatorContext {
   readonly engine: NativeEngine;
@@ -181,6 +184,27 @@ export class Coordinator implements Committer {
       return reply.type === "done" ? null : this.failureOf(reply, own);
     });
     return (await limit.wait(Promise.all(checks))).find((failure) => failure !== null) ?? null;
+  }
+
+  /**
+   * Waits until no restore blocks the keys. It asks with empty dry runs, because an attempt that is
+   * in flight at the timeout would have an unknown outcome.
+   */
+  async awaitRestore(keys: readonly PlannedKey[], limit: TimeLimit): Promise<void> {
+    for (;;) {
+      const asked = this.shardsOf(inLockOrder(keys), limit)?.map(async ({ group, keys: own }) => {
+        const message = { type: "dryRun", keys: own.map(({ key }) => [key, []] as const) } as const;
+        const bytes = own.reduce((sum, { keyBytes }) => sum + keyBytes, 0);
+        const reply = await this.router.send(group, message, bytes);
+        return reply.type === "done" ? null : this.failureOf(reply, own);
+      });
+      const failures: (AttemptFailure | null)[] = asked
+        ? await limit.wait(Promise.all(asked))
+        : ["unavailable"];
+      const failure = RESTORE_MAY_REMAIN.find((it) => failures.includes(it));
+      if (failure === undefined) return;
+      await this.backOff(failure, limit);
+    }
   }
 
   /** Runs a batch on all its shards without any effect, and hands the results to its keys. */

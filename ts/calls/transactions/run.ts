@@ -137,6 +137,7 @@ abstract class TransactionRun {
       if (failure === null || (failure === "outdated" && hasReads)) return failure === null;
       history.hasFailed = true;
       await this.backOff(failure);
+      if (failure === "restoring") await coordinator.awaitRestore(commit.keys, this.limit);
     }
   }
 
@@ -532,6 +533,7 @@ export class InteractiveRun extends TransactionRun {
       const failure = await queued.commit(commit);
       if (failure === null || failure === "outdated") return failure === null;
       await this.backOff(failure);
+      if (failure === "restoring") await this.ports.coordinator().awaitRestore(keys, this.limit);
       return false;
     }
     if (isDependent) return false;

@@ -99,8 +99,6 @@ export class TimeLimit {
   /** Records a failed attempt, and waits before the next unless that will queue for its locks. */
   async backOff(failure: AttemptFailure, outcome: Outcome = "not applied"): Promise<void> {
     this.note(failure);
-    // An attempt that is in flight at the timeout would make the outcome unknown.
-    if (failure === "restoring" && this.isEnding) throw this.error(outcome, {});
     const delayMs = BACKOFF.delayMs(this.retries++) * Math.random();
     if (failure !== "locked") await pause(Math.min(delayMs, this.leftMs), this.signal);
     this.check(outcome);
@@ -115,7 +113,12 @@ export class TimeLimit {
       case "moved":
         return callError("SHARD_TRANSITION_TIMEOUT", outcome, target);
       case "restoring":
-        return callError("RESTORE_IN_PROGRESS", outcome, target);
+        // A decision is sent only once the restore has let go of the keys.
+        return callError(
+          outcome === "unknown" ? "TIMEOUT" : "RESTORE_IN_PROGRESS",
+          outcome,
+          target,
+        );
       case "overloaded":
         return overloadError("transaction_bytes", target, outcome);
       default:
