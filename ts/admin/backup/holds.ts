@@ -39,7 +39,7 @@ export async function holdKeyspaces(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const blocking = keyspaces.filter((it) => blockedBy(ports, it));
-  if (blocking.length > 0 || keyspaces.some((it) => it.hasHookCalls)) await checkMembers(ports);
+  if (blocking.length > 0) await checkMembers(ports);
   const free = new Set<string>();
   try {
     await changeHolds(ports, keyspaces, (hold, own, name) => {
@@ -161,7 +161,7 @@ function covers(outer: KeyBounds | undefined, inner: KeyBounds): boolean {
 }
 
 /** A leader of 0.5.0 would go on taking writes. One that is down can be told only by its version. */
-async function checkMembers(ports: AdminPorts): Promise<void> {
+export async function checkMembers(ports: AdminPorts): Promise<void> {
   const outdated = await ports.spreadHolds();
   const nodes = ports.fleet().nodes.values();
   const member = nodes.find(

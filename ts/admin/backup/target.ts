@@ -40,7 +40,13 @@ import type {
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
-import { changeEach, holdKeyspaces, releaseKeyspaces, untilUnblocked } from "./holds.ts";
+import {
+  changeEach,
+  checkMembers,
+  holdKeyspaces,
+  releaseKeyspaces,
+  untilUnblocked,
+} from "./holds.ts";
 import { ClusterSource } from "./source.ts";
 
 /** A keyspace whose shards do not report their key counts this soon is assumed to have keys. */
@@ -201,6 +207,7 @@ export class ClusterTarget implements RestoreTarget {
   }
 
   async hold(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void> {
+    if (keyspaces.some((it) => it.hasHookCalls)) await checkMembers(this.ports);
     const own = keyspaces.filter((it) => !isGroup(it));
     await holdKeyspaces(this.ports, own, by, this.signal);
     // A group is written in one step, so only restore points have to wait.
