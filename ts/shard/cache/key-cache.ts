@@ -100,14 +100,15 @@ export class KeyCache implements KeyHolder {
   }
 
   /** Finds or adds encoded keys, each prefixed by its hash and fingerprint. */
-  *ofEncoded(found: Uint8Array): Generator<CachedKey, void> {
+  *ofEncoded(found: Uint8Array, skips: (key: Key) => boolean): Generator<CachedKey | null, void> {
     const reader = new Reader(found);
     const words = new DataView(found.buffer, found.byteOffset, found.byteLength);
     while (reader.at < found.length) {
       const hash = words.getUint32(reader.at, true);
       const fingerprint = words.getInt32(reader.at + 4, true);
       reader.at += 8;
-      yield this.read(reader, hash, fingerprint);
+      const key = readKey(reader);
+      yield skips(key) ? null : this.of(key, hash, fingerprint);
     }
   }
 

@@ -1,5 +1,6 @@
 /** Triggers TTL expiry and due alarms, in the background and on reads. */
 
+import { Reader, readVarint } from "../../../base/codec/reader.ts";
 import { RaftKVError } from "../../../base/errors.ts";
 import { onClockJump } from "../../../base/flow/clock-jumps.ts";
 import { Slice, scheduler, UNBLOCKED_SLICE_MS } from "../../../base/flow/scheduler.ts";
@@ -28,6 +29,31 @@ export const EXPIRY_BATCH_BYTES_MAX: number = 64 * 1024 * 1024;
 
 const HEAD_BYTES = 16;
 const DEFAULTS: ExpiryLimits = [0, 0];
+/** Alarms that a restore blocks stay due and would fill an ordinary batch. This one reaches past them. */
+const PAST_BLOCKED: ExpiryLimits = [1_000_000, 2 ** 31 - 1];
+/** Keys that expire or fire per such batch, whose own limits no longer bound them. */
+const PAST_BLOCKED_KEYS_MAX = 1_000;
+/** The rate at which scans may pass over blocked alarms. */
+const BLOCKED_KEYS_PER_MS = 50;
+/** The pause after such a scan, relative to its duration, which includes reading evicted values. */
+const BLOCKED_PAUSE_FACTOR = 10;
+
+/** The due alarms of a batch. */
+export interface AlarmCounts {
+  fired: number;
+  blocked: number;
+}
+
+/** The first `count` of the encoded sections, each of which is a kind and its content. */
+function firstSections(sections: Uint8Array, count: number): Uint8Array {
+  const reader = new Reader(sections);
+  for (let left = count; left > 0 && reader.at < sections.length; left--) {
+    readVarint(reader);
+    const length = readVarint(reader);
+    reader.at += length;
+  }
+  return sections.subarray(0, reader.at);
+}
 
 /** Whether the node or replica is closing and the runtime has not been notified yet. */
 function isOver(error: unknown): boolean {
@@ -51,7 +77,7 @@ export interface ExpiryScannerContext {
   /** Proposes these sections as an entry and calls back once it is applied. */
   write(sections: Uint8Array, onApplied: () => void): void;
   /** Fires the keys' due alarms and calls back once they are applied, or after a delay. */
-  fireAlarms(keys: Uint8Array, onApplied: () => void): void;
+  fireAlarms(keys: Uint8Array, onApplied: (counts?: AlarmCounts) => void): void;
   failed(error: unknown): void;
 }
 
@@ -77,6 +103,8 @@ export class ExpiryScanner {
   /** Whether the shard has alarms, which need precise timing. */
   private areAlarms = false;
   private isStarted = false;
+  /** Whether the last batch had alarms that a restore blocks. */
+  private hasMetBlocked = false;
   /** The TTLs and alarms committed since the last poll, and the bytes logged before it. */
   private added = 0;
   private loggedBefore = 0;
@@ -148,6 +176,15 @@ export class ExpiryScanner {
     }, time).unref();
   }
 
+  /** Blocked alarms hide the next due time, so scans repeat, paced by their cost. */
+  private rest(blocked: number, scanMs: number): void {
+    // The duration may be that of a stall, which must not be multiplied.
+    const byDuration = Math.min(scanMs * BLOCKED_PAUSE_FACTOR, EXPIRY_POLL_MS_MAX);
+    const time = Math.max(EXPIRY_POLL_MS_MIN, blocked / BLOCKED_KEYS_PER_MS, byDuration);
+    this.isPolling = false;
+    this.wait(time, time);
+  }
+
   private get adaptiveLimits(): ExpiryLimits {
     const bytes = this.context.logged() - this.loggedBefore;
     return [
@@ -169,22 +206,37 @@ export class ExpiryScanner {
       this.isPolling = true;
       this.next = Number.POSITIVE_INFINITY;
       [this.added, this.loggedBefore] = [0, context.logged()];
-      const found = await engine.collectDue(group, now, context.hasExpiryHook(), portion);
+      const [isWide, hasHook, since] = [
+        this.hasMetBlocked,
+        context.hasExpiryHook(),
+        performance.now(),
+      ];
+      const found = await engine.collectDue(group, now, hasHook, isWide ? PAST_BLOCKED : portion);
       if (epoch !== this.epoch) return;
+      const scanMs = performance.now() - since;
+      this.hasMetBlocked = false;
       const end = HEAD_BYTES + found.readUInt32LE(12);
       const hasExpired = found.readUInt32LE(0) > 0;
       const hasHeldAlarms = found.length > end && context.isHeld();
       const hasDueAlarms = found.length > end && !hasHeldAlarms;
       if (hasExpired || hasDueAlarms) {
         let left = Number(hasExpired) + Number(hasDueAlarms);
-        const onApplied = () => {
+        let alarms: AlarmCounts = { fired: 0, blocked: 0 };
+        const onApplied = (counts = alarms) => {
+          alarms = counts;
           if (epoch !== this.epoch || --left > 0) return;
           // There may be more.
           this.next = 0;
-          void this.poll(this.adaptiveLimits);
+          this.hasMetBlocked = alarms.blocked > 0;
+          const isFull = Math.max(alarms.fired, found.readUInt32LE(0)) >= PAST_BLOCKED_KEYS_MAX;
+          if (isWide && this.hasMetBlocked && !isFull) this.rest(alarms.blocked, scanMs);
+          else void this.poll(this.adaptiveLimits);
         };
         this.areAlarms ||= hasDueAlarms;
-        if (hasExpired) context.write(found.subarray(HEAD_BYTES, end), onApplied);
+        const expired = found.subarray(HEAD_BYTES, end);
+        const sectionsMax = PAST_BLOCKED_KEYS_MAX * (hasHook ? 2 : 1);
+        if (hasExpired)
+          context.write(isWide ? firstSections(expired, sectionsMax) : expired, () => onApplied());
         if (hasDueAlarms) context.fireAlarms(found.subarray(end), onApplied);
         return;
       }
@@ -217,20 +269,28 @@ export interface DueKeysContext {
   flush(): void;
 }
 
+/** A batch of alarms that is being fired. A blocked key is `null`. */
+interface DueAlarms extends AlarmCounts {
+  readonly keys: Iterator<CachedKey | null, void>;
+}
+
 /** Fires the alarms found by a scan in time slices, since very many can be due at once. */
 export class AlarmDispatcher {
   private readonly context: DueKeysContext;
-  private due: Iterator<CachedKey, void> | null = null;
+  private due: DueAlarms | null = null;
 
   constructor(context: DueKeysContext) {
     this.context = context;
   }
 
   /** Starts on a list of encoded keys. Calls back once all are applied, or after a delay. */
-  begin(found: Uint8Array, onApplied: () => void): void {
-    const due = this.context.keys.ofEncoded(found);
+  begin(found: Uint8Array, onApplied: (counts: AlarmCounts) => void): void {
+    const { shard, keys } = this.context;
+    const isBlocked = (key: unknown) =>
+      shard.blocked !== undefined && blocksKey(shard.blocked, key);
+    const due = { keys: keys.ofEncoded(found, isBlocked), fired: 0, blocked: 0 };
     this.due = due;
-    this.start(due, onApplied);
+    this.start(due, () => onApplied(due));
   }
 
   /** Drops the remaining keys. */
@@ -238,14 +298,14 @@ export class AlarmDispatcher {
     this.due = null;
   }
 
-  private start(due: Iterator<CachedKey, void>, onApplied: () => void): void {
+  private start(due: DueAlarms, onApplied: () => void): void {
     const resume = (slice: Slice) => this.fire(due, onApplied, slice);
     if (resume(new Slice(UNBLOCKED_SLICE_MS))) scheduler.schedule("commands", { resume }, "alarms");
   }
 
   /** Fires alarms until the slice is over. Returns whether it needs another slice. */
-  private fire(due: Iterator<CachedKey, void>, onApplied: () => void, slice: Slice): boolean {
-    const { shard, queues, heap, bulk, clock, flush } = this.context;
+  private fire(due: DueAlarms, onApplied: () => void, slice: Slice): boolean {
+    const { queues, heap, bulk, clock, flush } = this.context;
     if (this.due !== due) return false;
     if (bulk.isBlocking) {
       bulk.hold(() => this.start(due, onApplied));
@@ -253,21 +313,18 @@ export class AlarmDispatcher {
     }
     clock.tick();
     let isDone = false;
-    for (
-      let fired = 0;
-      fired < ALARM_KEYS_PER_TURN && !isDone && !slice.isOverAfter(fired);
-      fired++
-    ) {
-      const { value: key } = due.next();
-      if (!key) isDone = true;
-      else if (!shard.blocked || !blocksKey(shard.blocked, key.key)) queues.catchUp(key);
+    for (let seen = 0; seen < ALARM_KEYS_PER_TURN && !isDone && !slice.isOverAfter(seen); seen++) {
+      const { value: key } = due.keys.next();
+      if (key) queues.catchUp(key);
+      if (key !== undefined) due[key ? "fired" : "blocked"]++;
+      const firedMax = due.blocked > 0 ? PAST_BLOCKED_KEYS_MAX : EXPIRY_BATCH_KEYS_MAX;
+      isDone = key === undefined || due.fired >= firedMax;
       if (queues.isFull) flush();
     }
     flush();
     heap.trim();
-    // Nothing may be in flight yet if the values are still loading. Blocked alarms stay due.
-    if (isDone && (shard.blocked || !queues.onceApplied(onApplied)))
-      setTimeout(onApplied, EXPIRY_POLL_MS_MIN).unref();
+    // Nothing may be in flight yet if the values are still loading.
+    if (isDone && !queues.onceApplied(onApplied)) setTimeout(onApplied, EXPIRY_POLL_MS_MIN).unref();
     return !isDone;
   }
 }
