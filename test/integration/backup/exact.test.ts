@@ -179,7 +179,18 @@ it("copies a keyspace into a store without alarms, which a dry run does not crea
     ["a", 1],
     ["b", 1],
   ]);
-  expect(await restore({ exact: true })).toMatchObject([{ equal: 1, deleted: 1 }]);
+  const note = "it already has keys, which the copy of timed replaces";
+  expect(await restore({ exact: true })).toMatchObject([{ equal: 1, deleted: 1, note }]);
+
+  const live = await kv.openKeyspace("live", timed);
+  await live.command("a", { value: 7 });
+  const unrelated = {
+    ...REFUSED,
+    message: expect.stringContaining("not look like a copy of timed"),
+  };
+  for (const options of [{ exact: true }, { overwrite: true }, { exact: true, dryRun: true }])
+    await expect(restore({ as: "live", ...options })).rejects.toMatchObject(unrelated);
+  expect(await live.query("a", null)).toMatchObject({ value: 7 });
 
   const own = await kv.openKeyspace("own", timed);
   await restore({ as: "own" });

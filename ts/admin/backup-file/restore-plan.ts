@@ -43,6 +43,8 @@ export interface RestorePlan {
   /** It also has the keyspaces that are emptied, without keys. */
   readonly backup: OpenedBackup;
   readonly keyspaces: readonly PlannedKeyspace[];
+  /** A copy may overwrite keys, so its counts must pass `checkReplacedCopy` first. */
+  readonly replacesCopy: boolean;
   readonly shown: Pick<RestoreView, "from" | "into" | "time" | "leftAlone" | "omitted">;
 }
 
@@ -87,7 +89,9 @@ export async function planRestore(
       // The original's index was dropped on purpose. Elsewhere it would bind keys that stay.
       return !isOriginal && (!used.has(wanted.name) || (!isUnique && prefix === undefined));
     });
-    const note = reason === undefined ? {} : { note: reason };
+    const isOccupied = as !== undefined && used.has(as);
+    const text = isOccupied ? describeOccupied(saved.name, options) : reason;
+    const note = text === undefined ? {} : { note: text };
     return { saved, wanted: { ...wanted, indexes }, options, shown: { ...shown, ...note } };
   });
   const others = [...current.values()].filter((it) => !selected.some(isNamed(it.name)));
@@ -104,7 +108,29 @@ export async function planRestore(
     leftAlone,
     omitted: [...(view.omitted ?? []), ...restored.flatMap(({ saved }) => lostShardsOf(saved))],
   };
-  return { backup, keyspaces, shown };
+  const replacesCopy =
+    as !== undefined && used.has(as) && keyspaces.some(({ options }) => options.overwrite);
+  return { backup, keyspaces, replacesCopy, shown };
+}
+
+function describeOccupied(original: string, { exact, overwrite }: RestoreOptions): string {
+  const effect = exact ? "replaces" : overwrite ? "overwrites or joins" : "joins";
+  return `it already has keys, which the copy of ${original} ${effect}`;
+}
+
+/**
+ * Nothing marks a keyspace as a copy, but an earlier copy shares entries with the backup.
+ *
+ * @throws `INVALID_ARGUMENT` if the dry run would destroy keys of a keyspace that shares none.
+ */
+export function checkReplacedCopy({ keyspaces }: RestorePlan, counted: RestoreView): void {
+  for (const { name, equal, overwritten, deleted } of counted.keyspaces) {
+    if (equal > 0 || overwritten + deleted === 0) continue;
+    throw refusal(
+      `keyspace ${name} does not look like a copy of ${keyspaces[0]?.saved.name}: no key has the saved value, and the restore would overwrite ${overwritten} and delete ${deleted} of its keys. Choose a new name for the copy, or first remove ${name} with deregisterKeyspace`,
+      name,
+    );
+  }
 }
 
 /** The transactions' IDs follow their writes instead. */

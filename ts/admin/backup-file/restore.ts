@@ -8,7 +8,12 @@ import { KeyspaceRestore } from "./keyspace-restore.ts";
 import { withBackup } from "./open.ts";
 import type { HeldKeyspace, RestoreTarget, TargetKeyspace } from "./ports.ts";
 import { IdRestore } from "./restore-ids.ts";
-import { type PlannedKeyspace, planRestore, type RestorePlan } from "./restore-plan.ts";
+import {
+  checkReplacedCopy,
+  type PlannedKeyspace,
+  planRestore,
+  type RestorePlan,
+} from "./restore-plan.ts";
 import type { BackupProgress, RestoreOptions, RestoreView } from "./types.ts";
 
 const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks, and writes to overwritten keys, wait until you run the restore again, or ${ABANDON_ADVICE}`;
@@ -46,8 +51,12 @@ export function restoreBackup(
       const restore = new Restore(plan, target, { ...options, dryRun });
       return { directory: location, ...(await restore.run().catch(fail)) };
     };
-    if (!dryRun) await review?.(plan.shown, () => run(true));
-    return run(dryRun === true);
+    const counted = plan.replacesCopy ? await run(true) : undefined;
+    if (counted !== undefined) checkReplacedCopy(plan, counted);
+    const count = async () => counted ?? run(true);
+    if (dryRun) return count();
+    await review?.(plan.shown, count);
+    return run(false);
   });
 }
 

@@ -167,7 +167,7 @@ export interface RestoredKeyspace {
   readonly addedIndexes?: readonly string[];
   /** The saved indexes that it goes on lacking, such as those dropped since the backup. */
   readonly skippedIndexes?: readonly string[];
-  /** What restoring means for its built-in part, where that may surprise. */
+  /** What restoring means for its built-in part, or for the keys that a copy finds there. */
   readonly note?: string;
 }
 
