@@ -158,6 +158,21 @@ it("deletes nothing in the range of a lost shard", async () => {
   await expect(restore({ as: "copy" })).rejects.toMatchObject(REFUSED);
 });
 
+it("says why a prefix matches no saved key", async () => {
+  const node = await openNode();
+  const { directory } = await afterMistake(node);
+  const warningOf = async (options: object) =>
+    (await node.fleet.admin.restore(directory, { exact: true, ...options })).warning;
+  for (const [prefix, cause] of [
+    ["acme", 'write an array: ["acme"]'],
+    ['["acme"]', "not its JSON text"],
+    [["acme", 1], "fewer elements"],
+    [["acmee"], "spelling"],
+  ] as const)
+    expect(await warningOf({ prefix })).toContain(cause);
+  expect(await warningOf({ prefix: ["acme"], dryRun: true })).toBeUndefined();
+});
+
 it("copies a keyspace into a store without alarms, which a dry run does not create", async () => {
   const node = await openNode();
   const { kv, fleet } = node;

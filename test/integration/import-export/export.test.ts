@@ -38,6 +38,10 @@ test("an export has one moment, also with a prefix and after its snapshot was lo
   const tenant = recordsOf(output).map(({ key, value }) => [key[0], value]);
   expect(tenant).toEqual(Array(KEYS.length / 2).fill(["acme", 1]));
 
+  const unmatched = await run("export", "--prefix", "acme");
+  expect(unmatched.output).toBe("");
+  expect(unmatched.errors).toMatch(/no key of store has the prefix "acme".* an array: \["acme"\]/);
+
   const file = join(scratchDirectory(), "store.jsonl");
   [reads, losesAt] = [0, 1];
   expect(await json(run("export", file, "--json"))).toMatchObject({ records: KEYS.length });

@@ -15,6 +15,7 @@ import {
   type RestorePlan,
 } from "./restore-plan.ts";
 import type { BackupProgress, RestoreOptions, RestoreView } from "./types.ts";
+import { describeUnmatched, firstSavedKey } from "./unmatched-prefix.ts";
 
 const STILL_HELD = `The keyspaces' jobs, schedules, alarms and hooks, and writes to overwritten keys, wait until you run the restore again, or ${ABANDON_ADVICE}`;
 
@@ -87,7 +88,11 @@ class Restore {
     const ids = await (options.dryRun ? this.count() : this.write());
     const keyspaces = this.restores.map(({ counts }) => counts);
     const keys = keyspaces.reduce((sum, it) => sum + it.keys, 0);
-    return { ...plan.shown, keys, keyspaces, ...(ids.report && { ids: ids.report }) };
+    const view = { ...plan.shown, keys, keyspaces, ...(ids.report && { ids: ids.report }) };
+    if (keys > 0 || options.prefix === undefined) return view;
+    const saved = plan.keyspaces.map((it) => it.saved);
+    const example = await firstSavedKey(plan.backup, saved);
+    return { ...view, warning: describeUnmatched("the backup", options.prefix, example) };
   }
 
   private restoreOf(planned: PlannedKeyspace, found: readonly TargetKeyspace[]): KeyspaceRestore {

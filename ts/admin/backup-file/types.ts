@@ -188,6 +188,8 @@ export interface RestoreView {
   readonly omitted: readonly Omission[];
   /** Absent if no idempotency key was concerned. */
   readonly ids?: RestoredIds;
+  /** Set if no saved key has the `prefix`. It names the likely cause. */
+  readonly warning?: string;
 }
 
 /** Options of `admin.backup`. */

@@ -9,6 +9,7 @@ import { scopeOf } from "../../shard/protocol/restore-scope.ts";
 import type { BackupSource, Registration } from "../backup-file/ports.ts";
 import { scanEntries } from "../backup-file/scan.ts";
 import { withSnapshot } from "../backup-file/snapshot.ts";
+import { describeUnmatched } from "../backup-file/unmatched-prefix.ts";
 import { formatRecord } from "./record.ts";
 
 /** Whole lines of an export. */
@@ -27,26 +28,34 @@ export interface ExportSink {
   restart(): Promise<void>;
 }
 
-/** Writes a keyspace's keys, or those with a prefix, as they were at one moment. */
+/**
+ * Writes a keyspace's keys, or those with a prefix, as they were at one moment.
+ *
+ * @returns A warning if no key has the prefix.
+ */
 export function exportKeyspace(
   source: BackupSource,
   keyspace: Registration,
   sink: ExportSink,
   { prefix, signal }: { prefix?: KeyPrefix | undefined; signal?: AbortSignal | undefined } = {},
-): Promise<void> {
+): Promise<string | undefined> {
   let hasWritten = false;
   const keyspaces = [{ ...keyspace, scope: scopeOf(prefix) }];
   return withSnapshot(source, { keyspaces, signal }, async (snapshot) => {
     if (hasWritten) await sink.restart();
     hasWritten = false;
+    let example: unknown;
     for await (const { entries, done } of scanEntries(snapshot, keyspace, signal)) {
+      example ??= entries[0]?.key;
       const wanted = entries.filter(
         ({ key }) => prefix === undefined || hasPrefix(key as Key, prefix),
       );
       hasWritten ||= wanted.length > 0;
       if (!(await sink.write({ text: wanted.map(lineOf).join(""), count: wanted.length, done })))
-        return;
+        return undefined;
     }
+    if (hasWritten || prefix === undefined) return undefined;
+    return describeUnmatched(keyspace.name, prefix, example);
   });
 }
 

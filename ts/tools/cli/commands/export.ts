@@ -41,7 +41,7 @@ export const exportData: CliCommand = {
     const [keyspace] = selectKeyspaces(keyspaces, [name], "the cluster") as [SourceKeyspace];
     const progress = new StreamProgress(errors, json || (file === "-" && screen.isTerminal));
     const total = { keyspace: name, records: 0, bytes: 0 };
-    await interruptible(async (signal) => {
+    const warning = await interruptible(async (signal) => {
       const open = () => openOutput(file, options.overwrite === true, signal);
       let output = await open();
       const sink: ExportSink = {
@@ -60,8 +60,10 @@ export const exportData: CliCommand = {
         },
       };
       try {
-        await exportKeyspace(new RemoteCluster(server, signal), keyspace, sink, { prefix, signal });
+        const source = new RemoteCluster(server, signal);
+        const unmatched = await exportKeyspace(source, keyspace, sink, { prefix, signal });
         await output.finish();
+        return unmatched;
       } catch (error) {
         await output.discard();
         throw toBackupError(signal, error);
@@ -71,7 +73,8 @@ export const exportData: CliCommand = {
     });
     if (stdoutClosed.aborted) return EXIT.good;
     const summary = file === "-" ? errors : screen;
-    if (json) summary.json(total);
+    if (warning !== undefined && !json) errors.line(errors.paint(warning, "yellow"));
+    if (json) summary.json({ ...total, ...(warning !== undefined && { warning }) });
     else
       summary.line(`exported ${pluralize(total.records, "key")} of ${name}, ${bytes(total.bytes)}`);
     return EXIT.good;

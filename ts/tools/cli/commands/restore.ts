@@ -87,12 +87,7 @@ export const restore: CliCommand = {
     else {
       if (isAsked || settings.dryRun) showPlan(screen, view);
       showCounts(screen, view, settings);
-      const { from, time } = view;
-      screen.line(
-        settings.dryRun
-          ? `dry run: this would write ${pluralize(total(view, "placed"), "key")} and delete ${pluralize(total(view, "deleted"), "key")}. Nothing was changed`
-          : `restored the state of ${from.name} at ${time}`,
-      );
+      screen.line(describeResult(settings, view));
     }
     return EXIT.good;
   },
@@ -120,6 +115,14 @@ function describeEffect({ prefix }: RestoreSettings, view: RestoreView): string 
   return `from ${view.from.name} at ${view.time} into ${view.into.name}, writing ${pluralize(written, "key")} and deleting ${pluralize(deleted, "key")}${within} in ${names}`;
 }
 
+function describeResult({ dryRun }: RestoreSettings, view: RestoreView): string {
+  const [written, deleted] = [total(view, "placed"), total(view, "deleted")];
+  if (dryRun)
+    return `dry run: this would write ${pluralize(written, "key")} and delete ${pluralize(deleted, "key")}. Nothing was changed`;
+  if (view.warning !== undefined && deleted === 0) return "no key was restored or deleted";
+  return `restored the state of ${view.from.name} at ${view.time}`;
+}
+
 function showPlan(screen: Screen, plan: Parameters<ReviewPlan>[0]): void {
   const { from, into, time, omitted, leftAlone } = plan;
   screen.line(`from  cluster ${from.name} (${from.id}) at ${time}`);
@@ -132,7 +135,7 @@ function showPlan(screen: Screen, plan: Parameters<ReviewPlan>[0]): void {
 }
 
 function showCounts(screen: Screen, view: RestoreView, settings: RestoreSettings): void {
-  const { exact, prefix } = settings;
+  const { exact } = settings;
   const columns = exact ? [...RESTORED, DELETED] : RESTORED;
   screen.table(columns, view.keyspaces, "there is no keyspace to restore");
   for (const {
@@ -153,10 +156,7 @@ function showCounts(screen: Screen, view: RestoreView, settings: RestoreSettings
     if (note) screen.line(`${name}: ${note}`);
   }
   if (view.ids !== undefined) showIds(screen, view.ids, settings);
-  if (prefix !== undefined && view.keys === 0) {
-    const hint = typeof prefix === "string" ? ". For array keys, write an array: '[\"acme\"]'" : "";
-    warn(screen, `no key of the backup has the prefix ${keyAsJson(toJson(prefix))}${hint}`);
-  }
+  if (view.warning !== undefined) warn(screen, view.warning);
 }
 
 function warn(screen: Screen, text: string): void {
