@@ -1,4 +1,5 @@
 /** Exact restores, prefixes, dry runs and copies. */
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
@@ -156,6 +157,19 @@ it("deletes nothing in the range of a lost shard", async () => {
   expect([keys < 100, deleted > 0, deleted < 100]).toEqual([true, true, true]);
   expect(await store.getMany(range(0, 100))).toEqual(range(0, 100));
   await expect(restore({ as: "copy" })).rejects.toMatchObject(REFUSED);
+});
+
+it("names the cause and the remedy for a file, and for another cluster's backup", async () => {
+  const [other, node] = [await openNode(), await openNode()];
+  await openStore({ kv: other.kv });
+  await (await openStore({ kv: node.kv, name: "own" })).set("a", 1);
+  const directory = await backUp(other);
+  const exported = join(scratchDirectory(), "store.jsonl");
+  writeFileSync(exported, "");
+  const restore = (location: string) => node.fleet.admin.restore(location, { exact: true });
+  await expect(restore(join(directory, "backup.json"))).rejects.toThrow(`this file: ${directory}`);
+  await expect(restore(exported)).rejects.toThrow(/not a directory.* use raft-kv import/);
+  await expect(restore(directory)).rejects.toThrow(/another cluster.* Check the location.* own/);
 });
 
 it("says why a prefix matches no saved key", async () => {

@@ -1,5 +1,6 @@
 /** Opens and verifies an existing backup, wherever it is stored. */
 
+import { basename, dirname } from "node:path";
 import { RaftKVError } from "../../base/errors.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { toBackupError } from "./common.ts";
@@ -14,6 +15,8 @@ import type { BackupKeyspace, BackupOptions, BackupView } from "./types.ts";
 
 /** Approximate number of bytes between `onProgress` calls. */
 const PROGRESS_BYTES = 1024 * 1024;
+
+const FOR_EXPORTS = "To load an export file, use raft-kv import";
 
 /** Progress and cancellation of a verification. */
 export type CheckOptions = Pick<BackupOptions, "onProgress" | "signal">;
@@ -55,7 +58,9 @@ export async function openBackup(
   const { time, signal } = options;
   const storage = await openStorage(location);
   try {
-    const view = await readManifest(storage, signal);
+    const view = await readManifest(storage, signal).catch((error: unknown) => {
+      throw Object(Object(error).cause).code === "ENOTDIR" ? notDirectory(storage, error) : error;
+    });
     const point = await laterPoint(storage, view, options);
     if (point !== undefined) {
       checkNotFuture(time, point.view);
@@ -88,8 +93,25 @@ function checkNotFuture(time: number | undefined, { finishedAt }: BackupView): v
 
 /** The code is the documented one for any missing file of a backup. */
 function noBackup(storage: BackupStorage): RaftKVError {
-  const message = `there is no backup or restore point in ${storage.location}: ${storage.locate(MANIFEST_FILE)} is missing. Check the location`;
+  const message = `there is no backup or restore point in ${storage.location}: ${storage.locate(MANIFEST_FILE)} is missing. ${adviceFor(storage) ?? "Check the location"}`;
   return new RaftKVError("BACKUP_DAMAGED", message, { outcome: "not applied" });
+}
+
+function notDirectory(storage: BackupStorage, cause: unknown): RaftKVError {
+  const advice = adviceFor(storage) ?? `Give the directory with ${MANIFEST_FILE}. ${FOR_EXPORTS}`;
+  const message = `${storage.location} is not a directory, as a backup is. ${advice}`;
+  return new RaftKVError("BACKUP_FAILED", message, {
+    cause,
+    action: "fix",
+    outcome: "not applied",
+  });
+}
+
+/** Recognizes the files that are mistaken for a backup. */
+function adviceFor({ location }: BackupStorage): string | undefined {
+  const name = basename(location);
+  if (name === MANIFEST_FILE) return `Use the location that holds this file: ${dirname(location)}`;
+  return /\.(?:jsonl|ndjson)$/.test(name) ? FOR_EXPORTS : undefined;
 }
 
 /** The selected restore point, unless the same location has a backup that is closer to `time`. */

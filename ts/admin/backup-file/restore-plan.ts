@@ -80,7 +80,7 @@ export async function planRestore(
   if (options.overwrite && (options.keyspaces ?? as ?? prefix) === undefined) {
     const names = restored.map(({ wanted }) => wanted.name);
     checkComplete(view, current, names);
-    await checkNoNewer(target, newer, names, options);
+    await checkNoNewer(target, newer, names, options, whyLacking(view, cluster));
   }
   const keyspaces = restored.map(({ saved, wanted, options, reason }): PlannedKeyspace => {
     const into = current.get(wanted.name);
@@ -223,6 +223,7 @@ async function checkNoNewer(
   newer: readonly SourceKeyspace[],
   restored: readonly string[],
   options: RestoreOptions,
+  cause: string,
 ): Promise<void> {
   const all = newer.filter((it) => treatmentOf(it.name, it.builtIn?.kind, options).options?.exact);
   const found = await target.inspect(all.filter(({ name }) => !isSavedGroup(name)));
@@ -230,9 +231,14 @@ async function checkNoNewer(
   const names = all.map(({ name }) => name).filter((name) => !isEmpty(name));
   if (names.length === 0) return;
   throw refusal(
-    `the backup is older than ${names.join(", ")}. Select the keyspaces ${[...restored, ...names]} to delete that data too, or ${restored.join() || "none"} to keep it`,
+    `${cause} ${names.join(", ")}. Select the keyspaces ${[...restored, ...names]} to delete that data too, or ${restored.join() || "none"} to keep it`,
     names[0],
   );
+}
+
+function whyLacking(view: BackupView, { clusterId, clusterName }: ClusterDescription): string {
+  if (view.clusterId === clusterId) return "the backup is older than";
+  return `the backup is of another cluster, ${view.clusterName} (${view.clusterId}), not of this one, ${clusterName} (${clusterId}). Check the location. If it is right, the backup lacks`;
 }
 
 /** False if the keyspace was removed and created again, or is another cluster's. */
