@@ -24,6 +24,7 @@ import {
 } from "./nemesis.ts";
 import { checkProgress } from "./progress.ts";
 import { PointDestination } from "./restore-points.ts";
+import { archiveOptions } from "./shop/backups/archive.ts";
 import { shopPolicies } from "./shop/shop.ts";
 import { ShopSupervisor } from "./shop/supervisor.ts";
 import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
@@ -156,7 +157,9 @@ class Run implements ChaosCluster {
     const seeds = nodeEnvs.slice(0, settings.nodes).map(({ address }) => address);
     this.nodes = nodeEnvs.slice(0, -1).map((nodeEnv, at) => {
       const zone = at < settings.nodes ? ("abc"[at % 3] as string) : "callers";
-      if (points === undefined) return new ChaosNode(at, zone, nodeEnv, { seeds, ...OPTIONS });
+      const own = settings.shop && EARLIER === undefined && archiveOptions(testbed.directory);
+      if (points === undefined)
+        return new ChaosNode(at, zone, nodeEnv, { seeds, ...OPTIONS, ...own });
       const environment = { ...nodeEnv.environment, ...points.environment };
       const options = { seeds, ...OPTIONS, backup: points.option, workflowLockPeriod: 5_000 };
       return new ChaosNode(at, zone, { ...nodeEnv, environment }, options);
@@ -302,7 +305,7 @@ class Run implements ChaosCluster {
     if (this.points) await node.call("transfer", this.transactionFiles()[node.index]);
     if (queue && isServing) await node.call("useQueue", this.queueFiles()[node.index]);
     if (indexes) await node.call("useIndexes", !isServing);
-    await this.shop?.start(node, isServing ? "member" : "client");
+    await this.shop?.start(node);
   }
 
   private queueFiles(): string[] {
@@ -377,7 +380,8 @@ class Run implements ChaosCluster {
   /** Injects faults in shuffled rounds, each kind once per round. */
   private async injectFaults(): Promise<void> {
     const { seconds, only, say } = this.settings;
-    const wanted = [...FAULTS, failMinority, churn, ...(this.points?.faults ?? [])].filter(
+    const own = this.points?.faults ?? this.shop?.faults ?? [];
+    const wanted = [...FAULTS, failMinority, churn, ...own].filter(
       ({ name }) => only?.includes(name) ?? true,
     );
     const possible = wanted.filter((fault) => {
@@ -421,6 +425,7 @@ class Run implements ChaosCluster {
   private async injectAndHeal(faults: readonly Fault[]): Promise<string[]> {
     const begun: ActiveFault[] = [];
     if (faults.some(({ movesReplicas }) => movesReplicas)) this.haveReplicasMoved = true;
+    this.shop?.archive?.copyDuring(faults);
     for (const fault of faults) begun.push(await fault.begin(this));
     for (const { outage, haveReplicasMoved } of begun) {
       if (haveReplicasMoved) this.haveReplicasMoved = true;

@@ -378,7 +378,20 @@ serve(node, {
     if (settings.role === "client")
       client ??= await connect({ seeds: options.seeds, localReads: true, logger: loggerOf() });
     shop ??= await Workload.open(settings, { node: client ?? node, now });
+    shop = await shop.with(settings);
     shop.start();
+  },
+  adminAddress: () => node.fleet.adminAddress,
+  restore: (location, options) => node.fleet.admin.restore(location, options),
+  /** Resolves once a restore has written to this keyspace. The restore continues. */
+  restoreUntil: (keyspace, location, options) =>
+    new Promise((resolve, reject) => {
+      const onProgress = (it) => it.step === "place" && it.keyspace === keyspace && resolve();
+      node.fleet.admin.restore(location, { ...options, onProgress }).then(resolve, reject);
+    }),
+  restoreWithEachFlag: async (location) => {
+    const { restoreWithEachFlag } = await import("../shop/backups/flags.ts");
+    return restoreWithEachFlag(node, location);
   },
   stopShopActions: () => shop.actions.stop(),
   checkShop: (isSettled) => shop.check(isSettled),

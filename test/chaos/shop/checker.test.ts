@@ -3,19 +3,26 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createNode } from "raft-kv";
-import { afterAll, beforeAll, expect, it, vi } from "vitest";
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
 import { eventually } from "../../integration/node/support/waiting.ts";
+import { restoreWithEachFlag } from "./backups/flags.ts";
+import { type Copy, judgeCopy } from "./backups/fresh-node.ts";
+import { type Mark, Timeline } from "./backups/timeline.ts";
 import { type Books, readBooks } from "./books.ts";
-import { ALWAYS, judge, SETTLED, unexercised } from "./checker.ts";
+import { ALWAYS, alwaysWithout, judge, SETTLED, unexercised } from "./checker.ts";
 import { FEATURES } from "./features/index.ts";
-import { Journal } from "./journal.ts";
+import { type Extent, Journal } from "./journal.ts";
 import type { OrderValue } from "./models.ts";
+import { KEYSPACES } from "./shop.ts";
 import { findStarved } from "./starvation.ts";
 import { Workload } from "./workload.ts";
+import { writeOnce } from "./writes.ts";
 
 const SETTLING_MS_MAX = 60_000;
 
-const folder = mkdtempSync(join(tmpdir(), "raft-kv-shop-"));
+const directory = mkdtempSync(join(tmpdir(), "raft-kv-shop-"));
+const folder = join(directory, "journals");
+const timeline = new Timeline(folder);
 const node = createNode({ dataDir: ":memory:", logger: null });
 let workload: Workload;
 let sound: { books: Books; journal: Journal };
@@ -41,7 +48,7 @@ beforeAll(async () => {
 afterAll(async () => {
   await workload.stop();
   await node.close();
-  rmSync(folder, { recursive: true });
+  rmSync(directory, { recursive: true });
 });
 
 function orderIn(books: Books, state: OrderValue["state"]): [string, OrderValue] {
@@ -74,6 +81,11 @@ const DAMAGES: Record<string, Damage[]> = {
   ],
   "rejected writes have no effect": [
     (books, journal) => journal.record("rejected", { id: orderIn(books, "paid")[0] }),
+  ],
+  "an exact restore brings back the saved writes, and no later one": [
+    (_, journal) => journal.record("restored", { saved: ["lost"], later: [] }),
+    (books, journal) =>
+      journal.record("restored", { saved: [], later: [orderIn(books, "paid")[0]] }),
   ],
   "no ID is applied twice": [
     (books) => orderIn(books, "paid")[1].steps.push("placed"),
@@ -146,6 +158,7 @@ const DAMAGES: Record<string, Damage[]> = {
     (books) => Object.assign(orderIn(books, "paid")[1], { state: "open" }),
   ],
   "every paid order has its payment": [(books) => books.payments.clear()],
+  "payments only move money": [(books) => books.accounts.delete("till")],
   "the balances add up": [
     (books, journal) => firstDeposit(books, journal).account.cents++,
     (books) => books.accounts.delete("till"),
@@ -196,6 +209,61 @@ it.each(Object.entries(DAMAGES))("notices a violation of: %s", (name, damages) =
       String(damage),
     ).toContain(name);
   }
+});
+
+it("judges a copy of some keyspaces by the invariants that read no others", () => {
+  const books = structuredClone(sound.books);
+  books.payments.clear();
+  const violated = () =>
+    judge(books, sound.journal, alwaysWithout(["payments"])).map((it) => it.split(":")[0]);
+  expect(violated()).toEqual([]);
+  books.accounts.delete("till");
+  expect(violated()).toEqual(["payments only move money"]);
+});
+
+it("sets apart the events that a restore has undone, and ignores later ones", () => {
+  const own = mkdtempSync(join(tmpdir(), "raft-kv-journal-"));
+  onTestFinished(() => rmSync(own, { recursive: true }));
+  const journal = Journal.create(own, "caller");
+  const [undoneFrom, until] = ["säved", "undone", "later"].map((id) => {
+    journal.record("rejected", { id });
+    return Journal.extent(own);
+  }) as [Extent, Extent, Extent];
+  const read = Journal.read(own, { undoneFrom, until }).copy();
+  expect(read.all("rejected")).toEqual([{ id: "säved" }]);
+  expect(read.ever("rejected")).toEqual([{ id: "undone" }, { id: "säved" }]);
+});
+
+it("finds nothing wrong with restores of the sound shop, in place and into a fresh node", async () => {
+  const location = join(directory, "sound");
+  const mark = timeline.mark();
+  expect(await restoreWithEachFlag(node, location)).toEqual([]);
+  expect(await workload.check(true)).toEqual([]);
+  const copy: Copy = { kind: "backup", location, lacking: [], span: timeline.spanSince(mark) };
+  expect(await judgeCopy(copy, folder, false)).toMatchObject({
+    violations: [],
+    keyspaces: KEYSPACES,
+  });
+});
+
+it("expects a copy to have a write only if it was acknowledged before the copy began", async () => {
+  const location = join(directory, "early");
+  const before = timeline.mark();
+  await node.fleet.admin.backup(location);
+  const { caller } = workload;
+  const id = caller.newId("deposit");
+  await writeOnce(caller, id, () => caller.shop.accounts.at("ada").deposit(id));
+  const judged = (mark: Mark) =>
+    judgeCopy(
+      { kind: "backup", location, lacking: [], span: timeline.spanSince(mark) },
+      folder,
+      false,
+    );
+  const verdicts = await Promise.all([judged(before), judged(timeline.mark())]);
+  expect(verdicts.map((it) => it.violations)).toEqual([
+    [],
+    [`acknowledged writes are kept: violated 1 times: ${id}`],
+  ]);
 });
 
 it("reads a lost job from the queue itself", async () => {

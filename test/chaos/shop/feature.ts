@@ -21,6 +21,8 @@ export interface Caller {
   /** Records that one of the feature's `milestones` has happened. */
   reach(milestone: string): void;
   hasReached(milestone: string): boolean;
+  /** Whether the ID is older than the last exact restore, which may have undone its changes. */
+  isBeforeRestore(id: string): boolean;
   /** Checks the invariants against this process's journal. Returns the violations. */
   audit(): Promise<string[]>;
 }
@@ -41,6 +43,8 @@ export type Invariant = (books: ReadonlyBooks, journal: Journal) => Iterable<str
 export interface Feature {
   /** It fails on 0.5.0, so a rolling upgrade runs without its actions and services. */
   readonly needsThisBuild?: boolean;
+  /** It relies on earlier writes without a transaction, so it stops for an exact restore. */
+  readonly stopsForRestore?: boolean;
   readonly actions?: Readonly<Record<string, Action>>;
   readonly services?: Readonly<Record<string, Service>>;
   /** What must happen in each run besides the actions, and in which kinds of process. */

@@ -141,6 +141,7 @@ export const Order = defineModel({
       if (form.payWithinMs !== null) context.alarms = { cancel: context.now + form.payWithinMs };
     },
     pay(order, _: undefined, context) {
+      if (!context.exists) refuse("a restore has undone the order");
       if (order.state !== "open") refuse(`the order is ${order.state}`);
       order.state = "paid";
       order.paidAt = context.now;

@@ -5,6 +5,16 @@ import { Account, Cart, type Letter, Order, type Payment, Product } from "./mode
 
 const JOB_LEASE_MS = 2_000;
 
+export const KEYSPACES = [
+  "accounts",
+  "products",
+  "orders",
+  "carts",
+  "payments",
+  "letters",
+  "packing",
+];
+
 /** The handles of all keyspaces. */
 export type Shop = Awaited<ReturnType<typeof openShop>>;
 
@@ -12,7 +22,7 @@ export type Shop = Awaited<ReturnType<typeof openShop>>;
 export function shopPolicies(isSplitting: boolean) {
   const maxKeysPerShard = isSplitting ? 2 : 1_000_000;
   return {
-    accounts: { maxShards: 2, maxKeysPerShard },
+    accounts: { minShards: 2, maxShards: 3, maxKeysPerShard },
     orders: { minShards: 2, maxShards: 3, maxKeysPerShard },
   };
 }

@@ -1,14 +1,14 @@
 /** Runs the actions and services of all features in one process. */
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { inspect } from "node:util";
+import { inspect, isDeepStrictEqual } from "node:util";
 import type { RaftKVFunctions } from "raft-kv";
-import { ALWAYS, checkShop, SETTLED, unexercised } from "./checker.ts";
-import { type Action, type Caller, type Feature, isTransient } from "./feature.ts";
+import { ALWAYS, alwaysWithout, checkShop, SETTLED, unexercised } from "./checker.ts";
+import { type Action, type Caller, type Feature, isRefusal, isTransient } from "./feature.ts";
 import { orderHook } from "./features/hooks.ts";
 import { FEATURES } from "./features/index.ts";
-import { Journal, type Role } from "./journal.ts";
-import { openShop } from "./shop.ts";
+import { type Extent, isMadeBy, Journal, type Role } from "./journal.ts";
+import { openShop, type Shop } from "./shop.ts";
 import { findStarved } from "./starvation.ts";
 
 const RESTART_PAUSE_MS = 100;
@@ -22,6 +22,10 @@ export interface WorkloadSettings {
   readonly role: Role;
   /** Whether some process may run another build. */
   readonly isMixed: boolean;
+  /** Where the events begin that exact restores have undone. */
+  readonly undoneFrom?: Extent;
+  /** Whether an exact restore may undo any write at any moment. */
+  readonly isRestoring?: boolean;
 }
 
 /** What the workload needs from its process. */
@@ -54,18 +58,56 @@ class Loops {
   }
 }
 
+/** The parts of a caller that need no open shop, since a hook may be called before it is. */
+function newIdentity({ folder, name, role, undoneFrom = {} }: WorkloadSettings) {
+  const instance = `${name}.${randomUUID().slice(0, 8)}`;
+  const journal = Journal.create(folder, instance);
+  const reached = new Set<string>();
+  let count = 0;
+  return {
+    journal,
+    name,
+    placed: [] as string[],
+    newId: (kind: string) => `${kind}-${instance}.${count++}`,
+    reach(milestone: string) {
+      if (!reached.has(milestone)) journal.record("reached", { name: milestone, role });
+      reached.add(milestone);
+    },
+    hasReached: (milestone: string) => reached.has(milestone),
+    isBeforeRestore: (id: string) => isMadeBy(undoneFrom, id),
+  };
+}
+
+/** What the successive workloads of a process share. */
+interface Process extends WorkloadPorts {
+  readonly shop: Shop;
+  readonly current: { identity: ReturnType<typeof newIdentity> };
+}
+
 export class Workload {
   readonly actions: Loops;
   readonly services: Loops;
   readonly caller: Caller;
-  private readonly folder: string;
+  private readonly process: Process;
+  private readonly settings: WorkloadSettings;
   private readonly successes = new Map<string, number>();
   private readonly features: readonly Feature[];
 
-  private constructor(caller: Caller, settings: WorkloadSettings) {
+  private constructor(process: Process, settings: WorkloadSettings) {
+    const { shop, node, now, current } = process;
+    const { identity } = current;
+    // During a restore, only the snapshot itself can be judged. Jobs are read outside of it.
+    const audit = settings.isRestoring
+      ? () => checkShop(shop, new Journal(), alwaysWithout(["packing"]))
+      : () => checkShop(shop, identity.journal);
+    const caller: Caller = { ...identity, shop, now, metrics: () => node.metrics(), audit };
     this.caller = caller;
-    this.folder = settings.folder;
-    this.features = FEATURES.filter(({ needsThisBuild }) => !(needsThisBuild && settings.isMixed));
+    this.process = process;
+    this.settings = settings;
+    this.features = FEATURES.filter(
+      (it) =>
+        !(it.needsThisBuild && settings.isMixed) && !(it.stopsForRestore && settings.isRestoring),
+    );
     const actions = this.features.flatMap((feature) => Object.entries(feature.actions ?? {}));
     const services = this.features.flatMap((feature) => Object.entries(feature.services ?? {}));
     this.actions = new Loops(
@@ -84,30 +126,18 @@ export class Workload {
   }
 
   static async open(settings: WorkloadSettings, ports: WorkloadPorts): Promise<Workload> {
-    const { folder, name, role } = settings;
-    const instance = `${name}.${randomUUID().slice(0, 8)}`;
-    const journal = Journal.create(folder, instance);
-    const reached = new Set<string>();
-    const reach = (milestone: string) => {
-      if (!reached.has(milestone)) journal.record("reached", { name: milestone, role });
-      reached.add(milestone);
-    };
-    const hook = role === "member" ? orderHook({ journal, reach }) : undefined;
+    const current = { identity: newIdentity(settings) };
+    const hook = settings.role === "member" ? orderHook(() => current.identity) : undefined;
     const shop = await openShop(ports.node.kv, hook);
-    let count = 0;
-    const caller: Caller = {
-      shop,
-      journal,
-      name,
-      placed: [],
-      newId: (kind) => `${kind}-${instance}.${count++}`,
-      now: ports.now,
-      metrics: () => ports.node.metrics(),
-      reach,
-      hasReached: (milestone) => reached.has(milestone),
-      audit: () => checkShop(shop, journal),
-    };
-    return new Workload(caller, settings);
+    return new Workload({ ...ports, shop, current }, settings);
+  }
+
+  /** This workload or, if the settings differ, a successor that remembers nothing of it. */
+  async with(settings: WorkloadSettings): Promise<Workload> {
+    if (isDeepStrictEqual(settings, this.settings)) return this;
+    await this.stop();
+    this.process.current.identity = newIdentity(settings);
+    return new Workload(this.process, settings);
   }
 
   start(): void {
@@ -121,7 +151,7 @@ export class Workload {
 
   /** Checks the shop against the journals of all processes. Returns the violations. */
   async check(isSettled: boolean): Promise<string[]> {
-    const journal = Journal.read(this.folder);
+    const journal = Journal.read(this.settings.folder, this.settings);
     for (let attempt = 1; ; attempt++) {
       try {
         return await checkShop(this.caller.shop, journal, isSettled ? SETTLED : ALWAYS);
@@ -140,7 +170,7 @@ export class Workload {
 
   /** What all processes together have yet to exercise. */
   unexercised(): string[] {
-    return unexercised(Journal.read(this.folder), this.features);
+    return unexercised(Journal.read(this.settings.folder), this.features);
   }
 
   private async repeat(name: string, action: Action, signal: AbortSignal, completed?: () => void) {
@@ -151,7 +181,8 @@ export class Workload {
         caller.reach(name);
         completed?.();
       } catch (error) {
-        if (!isTransient(error))
+        // A restore may undo a write before its ID is repeated, and the repeat may then be refused.
+        if (!isTransient(error) && !(this.settings.isRestoring && isRefusal(error)))
           caller.journal.record("problem", { text: `${name}: ${inspect(error)}` });
         else if (!signal.aborted) console.error(new Date().toISOString(), `${name}: ${error}`);
       }

@@ -16,6 +16,8 @@ declare module "./journal.ts" {
     acknowledged: { id: string; result: unknown };
     /** No attempt was applied, according to the errors. */
     rejected: { id: string };
+    /** The writes in the source of an exact restore, and the other ones acknowledged before it. */
+    restored: { saved: string[]; later: string[] };
   }
 }
 
@@ -61,18 +63,29 @@ async function write({ journal }: Caller, id: string, attempts: readonly Send[])
   return true;
 }
 
+/** The IDs of these features' writes in the books, once for each time that they were applied. */
+export function appliedIdsOf(features: readonly Feature[], books: ReadonlyBooks): string[] {
+  return features.flatMap((feature) => [...(feature.appliedIds?.(books) ?? [])]);
+}
+
 /** The invariants on the writes of all these features. */
 export function writeInvariants(features: readonly Feature[]): Record<string, Invariant> {
-  const appliedIds = (books: ReadonlyBooks) =>
-    features.flatMap((feature) => [...(feature.appliedIds?.(books) ?? [])]);
+  const appliedIds = (books: ReadonlyBooks) => appliedIdsOf(features, books);
   return {
     "acknowledged writes are kept": (books, journal) => {
       const acknowledged = new Set(journal.all("acknowledged").map(({ id }) => id));
       return acknowledged.difference(new Set(appliedIds(books)));
     },
     "rejected writes have no effect": (books, journal) => {
-      const rejected = new Set(journal.all("rejected").map(({ id }) => id));
+      const rejected = new Set(journal.ever("rejected").map(({ id }) => id));
       return rejected.intersection(new Set(appliedIds(books)));
+    },
+    *"an exact restore brings back the saved writes, and no later one"(books, journal) {
+      const applied = new Set(appliedIds(books));
+      for (const { saved, later } of journal.all("restored")) {
+        yield* new Set(saved).difference(applied);
+        yield* new Set(later).intersection(applied);
+      }
     },
     "no ID is applied twice": (books) => repeated(appliedIds(books)),
     *"a repeated ID returns the first result"(_books, journal) {

@@ -36,7 +36,7 @@ export class ChaosNode extends ProcessNode {
   hasSeenPurge = false;
   /** The checkout that the next process runs, unless it is this one. */
   build: string | undefined = EARLIER;
-  private readonly nodeEnv: NodeEnvironment;
+  readonly nodeEnv: NodeEnvironment;
   private pid: number | undefined;
 
   constructor(index: number, zone: string, nodeEnv: NodeEnvironment, options: ProcessOptions) {

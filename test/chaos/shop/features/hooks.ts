@@ -5,20 +5,25 @@ import type { Order, OrderValue } from "../models.ts";
 
 declare module "../journal.ts" {
   interface Events {
-    hooked: { id: string; steps: readonly string[] };
+    /** A call that was pending during an exact restore may report a change that is now undone. */
+    hooked: { id: string; steps: readonly string[]; mayBeUndone?: boolean };
   }
 }
 
 const FAILING_SHARE = 0.1;
 
-export function orderHook(caller: Pick<Caller, "journal" | "reach">): HookOf<typeof Order> {
+type Receiver = Pick<Caller, "journal" | "reach" | "isBeforeRestore">;
+
+export function orderHook(current: () => Receiver): HookOf<typeof Order> {
   const report = async (id: string, order: OrderValue | undefined) => {
     await new Promise(setImmediate);
+    const { journal, reach, isBeforeRestore } = current();
     if (chance(FAILING_SHARE)) {
-      caller.reach("fail in a hook");
+      reach("fail in a hook");
       throw new Error("the receiver is down");
     }
-    if (order !== undefined) caller.journal.record("hooked", { id, steps: order.steps });
+    if (order !== undefined)
+      journal.record("hooked", { id, steps: order.steps, mayBeUndone: isBeforeRestore(id) });
   };
   return {
     untilDone: true,
@@ -31,13 +36,13 @@ export const hooks: Feature = {
   milestones: { "fail in a hook": ["member"] },
   always: {
     *"hooks report only committed changes"({ orders }, journal) {
-      for (const { id, steps } of journal.all("hooked"))
+      for (const { id, steps } of journal.all("hooked").filter((it) => !it.mayBeUndone))
         if (steps.some((step, at) => orders.get(id)?.steps[at] !== step)) yield `${id}: ${steps}`;
     },
   },
   eventually: {
     *"hooks miss nothing"({ orders }, journal) {
-      const reported = new Set(journal.all("hooked").map((it) => `${it.id} ${it.steps.length}`));
+      const reported = new Set(journal.ever("hooked").map((it) => `${it.id} ${it.steps.length}`));
       for (const [id, { steps }] of orders)
         for (const [at, step] of steps.entries())
           if (!reported.has(`${id} ${at + 1}`)) yield `${id} was ${step}`;

@@ -36,7 +36,7 @@ export const jobs: Feature = {
   always: {
     "every order has its job": ({ ordersWithoutJob }) => ordersWithoutJob,
     "every job has its order": (_books, journal) =>
-      journal.all("jobWithoutOrder").map(({ id }) => id),
+      journal.ever("jobWithoutOrder").map(({ id }) => id),
   },
   eventually: {
     *"every job runs"({ orders }) {

@@ -42,6 +42,14 @@ export const payments: Feature = {
       const paid = new Set(payments.values().map(({ order }) => order));
       for (const [id, { state }] of orders) if (state === "paid" && !paid.has(id)) yield id;
     },
+    // Unlike the next one, this can be checked on an export of the accounts.
+    *"payments only move money"({ accounts }) {
+      const gains = accounts
+        .values()
+        .map(({ cents, deposits }) => cents - OPENING_CENTS - deposits.length * DEPOSIT_CENTS);
+      const gain = sum(gains);
+      if (gain !== 0) yield `the accounts have gained ${gain} cents`;
+    },
     *"the balances add up"({ payments, accounts }) {
       const all = [...payments.values()];
       for (const name of [...CUSTOMERS, TILL]) {

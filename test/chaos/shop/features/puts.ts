@@ -21,6 +21,7 @@ async function confirm(caller: Caller): Promise<void> {
 }
 
 export const puts: Feature = {
+  stopsForRestore: true,
   actions: { "confirm an order": { pauseMs: 600, run: confirm } },
   milestones: { [PUT]: EVERYWHERE },
   appliedIds: ({ letters }) => letters.keys().filter((id) => letters.get(id)?.isSent),

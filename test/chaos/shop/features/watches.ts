@@ -61,7 +61,10 @@ export const watches: Feature = {
   },
   eventually: {
     *"watches miss nothing"({ orders }, journal) {
-      const begun = journal.all("watchBegun").toSorted((a, b) => a.at - b.at);
+      const begun = journal
+        .all("watchBegun")
+        .filter(({ watch }) => !journal.isBeforeRestore(watch))
+        .sort((a, b) => a.at - b.at);
       const changes = Map.groupBy(journal.all("watched"), ({ watch }) => watch);
       for (const watch of new Map(begun.map((it) => [it.process, it.watch])).values()) {
         const seen = new Map(changes.get(watch)?.map(({ id, after }) => [id, after]));
