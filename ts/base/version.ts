@@ -1,2 +1,2 @@
 /** The version of this package; a test compares it with package.json. */
-export const VERSION = "0.5.0";
+export const VERSION = "0.6.0";

@@ -5,7 +5,6 @@ import type { BlockedKeys, KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { isTransient, RaftKVError } from "../../base/errors.ts";
 import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
-import { VERSION } from "../../base/version.ts";
 import { callError, DEFAULT_CALL_MS } from "../../calls/call.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
@@ -164,9 +163,7 @@ function covers(outer: KeyBounds | undefined, inner: KeyBounds): boolean {
 export async function checkMembers(ports: AdminPorts): Promise<void> {
   const outdated = await ports.spreadHolds();
   const nodes = ports.fleet().nodes.values();
-  const member = nodes.find(
-    ({ id, version }) => outdated.includes(id) || (version === "0.5.0" && version !== VERSION),
-  );
+  const member = nodes.find(({ id, version }) => outdated.includes(id) || version === "0.5.0");
   if (member === undefined) return;
   const message = `${member.name} runs raft-kv 0.5.0, which can neither block the keys that a restore overwrites nor take saved hook calls. Finish the upgrade first`;
   throw new RaftKVError("UPGRADE_REQUIRED", message, { node: member.name });
