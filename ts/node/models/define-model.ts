@@ -1,4 +1,5 @@
 /** Models: modules whose commands change an object in place and return only their result. */
+
 import { isPromise } from "node:util/types";
 import type { Key } from "../../base/codec/key.ts";
 import { isObject } from "../../base/codec/loan.ts";
@@ -11,6 +12,7 @@ import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/in
 import { CONTEXT_MEMBERS } from "../../shard/module/command.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
 import type { CommandContext, ValuePerKey } from "../../shard/module/module.ts";
+import { noteReceiver } from "../../shard/module/outside-objects.ts";
 import {
   type AnyFunction,
   type CalledAs,
@@ -230,6 +232,7 @@ function asValueDefinition({ commands, queries, callbacks, settings }: Definitio
     (stored, _size, key, arg, outer) => {
       const exists = stored !== undefined;
       const value = toChange(stored, key);
+      if (value !== stored) noteReceiver(value);
       const context = new Context(outer as CommandContext, key, exists, true);
       const result = run(value, arg, context);
       return [result, 1, context.isDeleted ? undefined : value, 1];

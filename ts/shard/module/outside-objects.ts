@@ -35,6 +35,14 @@ const trials = new Trials();
 /** Whether any module has changed objects, which saves the commands of correct ones a lookup. */
 let hasChanged = false;
 
+/** The objects that the running command may insert into, if it is on trial. */
+let receivers: unknown[] | null = null;
+
+/** Names a value that a wrapper has made for the running command, which may fail to return it. */
+export function noteReceiver(value: object): void {
+  receivers?.push(value);
+}
+
 /** The check of one run. */
 export class OutsideCheck {
   private readonly inserted: Inserted;
@@ -59,6 +67,7 @@ export class OutsideCheck {
     if (trial.bytesLeft <= 0 && !(hasChanged && byModule.get(module)?.changed)) return null;
     const given = objectsIn([value, argument], trial);
     if (given === null) return null;
+    receivers = [value];
     return new OutsideCheck(
       byModule.getOrInsert(module, { watched: [], changed: null }),
       trial,
@@ -76,7 +85,9 @@ export class OutsideCheck {
       inserted.changed.add(object);
       hasChanged = true;
     }
-    const added = objectsIn([next], trial)?.difference(given) ?? new Set<object>();
+    const added =
+      objectsIn([next, ...(receivers ?? [])], trial)?.difference(given) ?? new Set<object>();
+    receivers = null;
     const watched = [...added.union(new Set(before.keys()))].slice(0, WATCHED_MAX);
     inserted.watched = watched.map((object) => new WeakRef(object));
     return added.values().some((object) => inserted.changed?.has(object)) ? PROBLEM : null;

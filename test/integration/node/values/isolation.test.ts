@@ -300,6 +300,26 @@ describe("a command that changes a default which it inserts", () => {
     await expect(inTransaction).rejects.toMatchObject(refusal);
   });
 
+  it.each([true, false])("is noticed although it throws (key exists: %s)", async (exists) => {
+    const EMPTY = { items: [] as string[] };
+    const model = defineModel({
+      initial: () => ({ cart: null as typeof EMPTY | null }),
+      commands: {
+        create: () => undefined,
+        add(user, item: string) {
+          user.cart ??= EMPTY;
+          user.cart.items.push(item);
+          if (item === "sold out") throw new Error(item);
+        },
+      },
+      queries: {},
+    });
+    const users = await node.kv.openKeyspace(`k${keyspaces++}`, model);
+    if (exists) await users.at("ada").create();
+    await expect(users.at("ada").add("sold out")).rejects.toThrow("sold out");
+    await expect(users.at("bob").add("jam")).rejects.toMatchObject(refusal);
+  });
+
   it("is not confused with one that inserts an object which changes between commands", async () => {
     const { command, query } = await open(sample);
     const rates = { euro: 1 };
