@@ -39,7 +39,7 @@ let hasChanged = false;
 let receivers: unknown[] | null = null;
 
 /** Names a value that a wrapper has made for the running command, which may fail to return it. */
-export function noteReceiver(value: object): void {
+export function noteReceiver(value: unknown): void {
   receivers?.push(value);
 }
 
