@@ -4,7 +4,11 @@ import type { HashRange } from "../../shard/protocol/status.ts";
 import type { ShardPosition } from "./types.ts";
 
 /** A `Registration` of a keyspace or group. */
-type Registration = { readonly name: string; readonly number?: number | undefined };
+type Registration = {
+  readonly name: string;
+  readonly number?: number | undefined;
+  readonly owner?: string | undefined;
+};
 
 /** Selects the IDs on a range of key hashes. */
 export interface IdQuery extends HashRange {

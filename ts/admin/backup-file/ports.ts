@@ -44,6 +44,8 @@ export interface Registration {
   readonly name: string;
   /** Without it, the name alone identifies the keyspace. */
   readonly number?: number | undefined;
+  /** The token of the restore that holds or writes it. Writes fail once that has lost its claim. */
+  readonly owner?: string | undefined;
 }
 
 /** A shard, and the hashes that it owns. */
@@ -195,6 +197,8 @@ export type RestoreStep = "start" | "finish";
 export interface HeldKeyspace extends Registration {
   /** The `scopeOf` the keys that it overwrites, if any. */
   readonly blocks?: string | undefined;
+  /** The `scopeOf` the keys that it adds instead. All by default. */
+  readonly adds?: string | undefined;
   /** Whether it gets saved hook calls. */
   readonly hasHookCalls?: boolean | undefined;
 }
@@ -213,9 +217,9 @@ export interface RestoreTarget {
   inspect(keyspaces: readonly WantedKeyspace[]): Promise<readonly TargetKeyspace[]>;
   /** Registers missing keyspaces, and returns all registrations. @throws `MODULE_NOT_BOUND` */
   begin(keyspaces: readonly WantedKeyspace[]): Promise<readonly TargetKeyspace[]>;
-  /** Sets a `RestoreHold` on the keyspaces until `release`. */
+  /** Sets a `RestoreHold` on the keyspaces until `release`, and stops the restores that it supersedes. */
   hold(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void>;
-  /** Ends the holds of this kind, also those of an earlier, interrupted run. */
+  /** Ends what `hold` began, which includes the interrupted runs that it has taken over. */
   release(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void>;
   /** Announces a step of the restore to a keyspace that has `needsMarks`. */
   mark(keyspace: Registration, step: RestoreStep): Promise<void>;

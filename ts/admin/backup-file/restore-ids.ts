@@ -220,7 +220,7 @@ export class IdRestore {
   private async write(into: Registration | undefined, ids: readonly CommandId[]): Promise<void> {
     this.options.signal?.throwIfAborted();
     if (this.options.dryRun || into === undefined || ids.length === 0) return;
-    await this.store.write({ name: into.name, number: into.number }, ids);
+    await this.store.write(this.owned(into), ids);
   }
 
   /** Skips the IDs that `wasUndone` has selected before. */
@@ -258,7 +258,7 @@ export class IdRestore {
       const { entries } = tombstones(
         undone.map(([key]) => ({ key, identity: keyIdentity(key), hash: 0, fingerprint: 0 })),
       );
-      await target.place(this.transactionIds as Registration, entries, {
+      await target.place(this.owned(this.transactionIds as Registration), entries, {
         overwrite: true,
         exact: true,
       });
@@ -340,8 +340,13 @@ export class IdRestore {
       if (dryRun || selected.length === 0) continue;
       into ??= (await target.begin([describeKeyspace(savedTransactions)]))[0] as Registration;
       const entries = Buffer.concat(selected.map(({ bytes }) => bytes));
-      await target.place(into, entries, { overwrite: true });
+      await target.place(this.owned(into), entries, { overwrite: true });
     }
+  }
+
+  /** Adds the restore's token, which all of its keyspaces share. */
+  private owned({ name, number }: Registration): Registration {
+    return { name, number, owner: this.pairs[0]?.into?.owner };
   }
 }
 

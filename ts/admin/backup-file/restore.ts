@@ -1,9 +1,11 @@
 /** Carries out the plan of a restore. */
 
+import { randomUUID } from "node:crypto";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { scopeOf } from "../../shard/protocol/restore-scope.ts";
 import { ABANDON_ADVICE, toBackupError } from "./common.ts";
+import { isSavedGroup } from "./group-names.ts";
 import { KeyspaceRestore } from "./keyspace-restore.ts";
 import { withBackup } from "./open.ts";
 import type { HeldKeyspace, RestoreTarget, TargetKeyspace } from "./ports.ts";
@@ -72,12 +74,15 @@ class Restore {
   private readonly plan: RestorePlan;
   private readonly target: RestoreTarget;
   private readonly options: RestoreOptions;
+  /** Proves to the members that this run still has its claims. Only keyspaces record them. */
+  private readonly owner: string | undefined;
   private restores: readonly KeyspaceRestore[] = [];
 
   constructor(plan: RestorePlan, target: RestoreTarget, options: RestoreOptions) {
     this.plan = plan;
     this.target = target;
     this.options = options;
+    if (plan.keyspaces.some(({ wanted }) => !isSavedGroup(wanted.name))) this.owner = randomUUID();
   }
 
   async run(): Promise<Omit<RestoreView, "directory">> {
@@ -96,7 +101,8 @@ class Restore {
   }
 
   private restoreOf(planned: PlannedKeyspace, found: readonly TargetKeyspace[]): KeyspaceRestore {
-    const into = found.find(({ name }) => name === planned.wanted.name);
+    const known = found.find(({ name }) => name === planned.wanted.name);
+    const into = known && { ...known, owner: this.owner };
     const options = { ...planned.options, dryRun: this.options.dryRun };
     return new KeyspaceRestore(this.plan.backup, { ...planned, options }, this.target, into);
   }
@@ -120,15 +126,15 @@ class Restore {
   private async write(): Promise<IdRestore> {
     const { target, options } = this;
     const queues = this.restores.flatMap(({ into, sides }) =>
-      into?.needsMarks && sides.options.exact ? into : [],
+      into?.needsMarks && sides.options.exact ? { ...into, owner: undefined } : [],
     );
     let held: HeldKeyspace[];
     try {
       await this.finishRunningJobs(queues);
       await this.createMissing();
       held = this.restores.map(({ into, hasHookCalls, sides: { name, options } }) => {
-        const blocks = options.overwrite ? scopeOf(options.prefix) : undefined;
-        return { name, number: into?.number, blocks, hasHookCalls };
+        const scope = { [options.overwrite ? "blocks" : "adds"]: scopeOf(options.prefix) };
+        return { name, number: into?.number, owner: this.owner, ...scope, hasHookCalls };
       });
       await target.hold(held, "restore");
     } catch (error) {

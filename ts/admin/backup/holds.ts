@@ -8,7 +8,7 @@ import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base
 import { callError, DEFAULT_CALL_MS } from "../../calls/call.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
-import type { RestoreHold } from "../../cluster/directory/state.ts";
+import type { RestoreClaim, RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { boundsOfPrefix } from "../../config/options/list-options.ts";
 import {
@@ -18,6 +18,8 @@ import {
   shardCommand,
 } from "../../shard/protocol/requests.ts";
 import { blocksKey } from "../../shard/protocol/restore-scope.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
+import { isSavedGroup } from "../backup-file/group-names.ts";
 import type {
   HeldKeyspace,
   Registration,
@@ -40,15 +42,17 @@ export async function holdKeyspaces(
   const blocking = keyspaces.filter((it) => blockedBy(ports, it));
   if (blocking.length > 0) await checkMembers(ports);
   const free = new Set<string>();
+  const since = Date.now();
   try {
     await changeHolds(ports, keyspaces, (hold, own, name) => {
-      if (hold?.blocks === undefined && hold?.by !== "restore") free.add(name);
+      const earlier = hold?.claims ?? [];
+      const others = earlier.flatMap((it) => afterStartOf(own, it));
+      const isOfOldRestore = hold?.by === "restore" && earlier.length === 0;
+      if (!isOfOldRestore && others.length === earlier.length) free.add(name);
       else free.delete(name);
+      if (by === "restore") return holdOf([...others, own], since);
       // The end of an import must not release an unfinished restore.
-      if (by === "import" && hold?.by === "restore") return hold;
-      const others = hold?.blocks?.filter((it) => !covers(own, it)) ?? [];
-      const blocks = own ? [...others, own] : others;
-      return { by, since: Date.now(), ...(blocks.length > 0 && { blocks }) };
+      return hold?.by === "restore" ? hold : { by, since };
     });
     await Promise.all(blocking.map((keyspace) => drain(ports, keyspace, signal)));
   } catch (error) {
@@ -59,30 +63,76 @@ export async function holdKeyspaces(
   }
 }
 
-/** Keys stay blocked unless this restore has covered them. @throws if its own hold has ended */
+/** What remains of an earlier claim when a restore starts. */
+function afterStartOf(own: RestoreClaim, earlier: RestoreClaim): RestoreClaim[] {
+  if (covers(own.keys, earlier.keys) && (own.overwrites || !earlier.overwrites)) return [];
+  // Its other keys are still incomplete, but it must not write over those of the later restore.
+  const isStopped = own.overwrites && overlaps(own.keys, earlier.keys);
+  return [isStopped ? { ...earlier, owner: null } : earlier];
+}
+
+/** Ends only the caller's own claims. @throws `BACKUP_FAILED` if a restore has lost one */
 export async function releaseKeyspaces(
   ports: AdminPorts,
   keyspaces: readonly HeldKeyspace[],
   by: RestoreHold["by"],
 ): Promise<void> {
-  await changeHolds(ports, keyspaces, (hold, own, keyspace) => {
-    if (own && !hold?.blocks?.some((it) => covers(it, own))) {
-      const message = `keyspace ${keyspace} took writes before the restore had finished, because it was abandoned or another one ended`;
-      throw new RaftKVError("BACKUP_FAILED", message, { keyspace });
-    }
+  // A restore that has lost one keyspace is unfinished in all.
+  for (const keyspace of keyspaces) await checkOwner(ports, keyspace);
+  await changeHolds(ports, keyspaces, (hold, own, name) => {
+    if (own.overwrites && !hold?.claims?.some((it) => isSame(it, own))) throw superseded(name);
     return without(hold, by, own);
   });
+}
+
+/** Refuses the write of a restore that was superseded or abandoned. @throws `BACKUP_FAILED` */
+export async function checkOwner(ports: AdminPorts, { name, owner }: Registration): Promise<void> {
+  if (owner === undefined) return;
+  const isOwner = () => {
+    const { keyspaces } = ports.directory();
+    // These have no holds, and are written for as long as the restore has any claim.
+    const isUnheld = isSavedGroup(name) || name === TRANSACTION_IDS_KEYSPACE;
+    const entries = isUnheld ? keyspaces.values() : [keyspaces.get(name)].values();
+    return entries.some((entry) => entry?.settings.hold?.claims?.some((it) => it.owner === owner));
+  };
+  if (isOwner()) return;
+  // Another member may have recorded the claim.
+  await ports.directoryCommand(emptyReport(Date.now()));
+  findRegistered(ports, { name }, "restore");
+  if (!isOwner()) throw superseded(name);
+}
+
+function superseded(keyspace: string): RaftKVError {
+  const message = `the restore stopped at keyspace ${keyspace}, because it was abandoned or a later restore took over its keys`;
+  // Repeating the write cannot succeed, and repeating the restore would stop the later one.
+  return new RaftKVError("BACKUP_FAILED", message, { keyspace, action: "fix" });
 }
 
 /** What remains of a hold when one restore or import ends. */
 function without(
   hold: RestoreHold | null,
   by: RestoreHold["by"],
-  own: BlockedKeys | undefined,
+  own: RestoreClaim,
 ): RestoreHold | null {
   if (hold?.by !== by) return hold;
-  const blocks = hold.blocks?.filter((it) => !covers(own, it)) ?? [];
-  return blocks.length === 0 ? null : { ...hold, blocks };
+  return holdOf(hold.claims?.filter((it) => !isSame(it, own)) ?? [], hold.since);
+}
+
+function holdOf(claims: readonly RestoreClaim[], since: number): RestoreHold | null {
+  if (claims.length === 0) return null;
+  const blocks = claims.filter((it) => it.overwrites).map((it) => it.keys);
+  return { by: "restore", since, claims, ...(blocks.length > 0 && { blocks }) };
+}
+
+/** The CLI of 0.5.0 sends no token, so all of its runs share the empty one. */
+function claimOf(ports: AdminPorts, keyspace: HeldKeyspace): RestoreClaim {
+  const { owner = "", blocks, adds } = keyspace;
+  const overwrites = blockedBy(ports, keyspace) !== undefined;
+  return { owner, keys: keysOf(blocks ?? adds), overwrites };
+}
+
+function isSame(claim: RestoreClaim, own: RestoreClaim): boolean {
+  return claim.owner === own.owner && claim.overwrites === own.overwrites;
 }
 
 /** Runs a change of holds on every keyspace, whichever fail, and tells the members. */
@@ -124,9 +174,9 @@ export function outsideRestores(
         .map((it) => indexesOf(it).version)
         .join();
     const isHeld = ({ name, scope }: ScannedKeyspace) => {
-      const { lower, upper } = blockedBy(ports, { name, blocks: scope }) ?? EVERY_KEY;
+      const keys = blockedBy(ports, { name, blocks: scope }) ?? EVERY_KEY;
       const blocks = ports.directory().keyspaces.get(name)?.settings.hold?.blocks;
-      return blocks?.some((it) => it.lower < upper && lower < it.upper);
+      return blocks?.some((it) => overlaps(it, keys));
     };
     if (!ports.hasDirectory) return snapshots.take(keyspaces, ...options);
     for (const deadline = new Deadline(DEFAULT_CALL_MS); ; await pause(BACKUP_OWNER_POLL_MS)) {
@@ -150,13 +200,21 @@ export function outsideRestores(
 
 function blockedBy(ports: AdminPorts, { name, blocks }: HeldKeyspace): BlockedKeys | undefined {
   const kind = ports.directory().keyspaces.get(name)?.settings.builtIn?.kind;
-  if (blocks === undefined || NEVER_BLOCKED.includes(kind)) return undefined;
-  const prefix = decodeValue(Buffer.from(blocks, "base64")) as KeyPrefix | undefined;
+  return blocks === undefined || NEVER_BLOCKED.includes(kind) ? undefined : keysOf(blocks);
+}
+
+function keysOf(scope: string | undefined): BlockedKeys {
+  if (scope === undefined) return EVERY_KEY;
+  const prefix = decodeValue(Buffer.from(scope, "base64")) as KeyPrefix | undefined;
   return prefix === undefined ? EVERY_KEY : { ...boundsOfPrefix(prefix), prefix };
 }
 
-function covers(outer: KeyBounds | undefined, inner: KeyBounds): boolean {
-  return outer !== undefined && outer.lower <= inner.lower && inner.upper <= outer.upper;
+function covers(outer: KeyBounds, inner: KeyBounds): boolean {
+  return outer.lower <= inner.lower && inner.upper <= outer.upper;
+}
+
+function overlaps(a: KeyBounds, b: KeyBounds): boolean {
+  return a.lower < b.upper && b.lower < a.upper;
 }
 
 /** A leader of 0.5.0 would go on taking writes. One that is down can be told only by its version. */
@@ -170,26 +228,22 @@ export async function checkMembers(ports: AdminPorts): Promise<void> {
 }
 
 /**
- * A change of the blocked keys also raises the version of the keyspace's indexes. Shards log that
+ * A change of the claims also raises the version of the keyspace's indexes. Shards log that
  * version, and a leader takes no writes while its directory replica has an older one.
  */
 async function changeHolds(
   ports: AdminPorts,
   keyspaces: readonly HeldKeyspace[],
-  change: (
-    hold: RestoreHold | null,
-    own: BlockedKeys | undefined,
-    name: string,
-  ) => RestoreHold | null,
+  change: (hold: RestoreHold | null, own: RestoreClaim, name: string) => RestoreHold | null,
 ): Promise<void> {
   if (keyspaces.length === 0) return;
   await ports.directoryCommand(emptyReport(Date.now()));
   const changeOne = async (keyspace: HeldKeyspace): Promise<unknown> => {
     const { name, settings } = findRegistered(ports, keyspace, "restore");
-    const hold = change(settings.hold ?? null, blockedBy(ports, keyspace), name);
+    const hold = change(settings.hold ?? null, claimOf(ports, keyspace), name);
     const command = { type: "setKeyspaceOptions", name, options: { hold } } as const;
     if (hold === (settings.hold ?? null)) return;
-    if (!(hold?.blocks ?? settings.hold?.blocks)) return ports.directoryCommand(command);
+    if (!(hold?.claims ?? settings.hold?.claims)) return ports.directoryCommand(command);
     const { version, indexes } = indexesOf({ settings });
     const options = { hold, indexes: { version: version + 1, indexes } };
     // Each conflict means that another change has succeeded.

@@ -16,6 +16,7 @@ import type { IdPage, IdQuery, IdStore } from "../backup-file/id-store.ts";
 import type { Registration } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
+import { checkOwner } from "./holds.ts";
 import { historyOf, leaderOf } from "./leaders.ts";
 
 /** Follows splits, merges and failovers, for a bounded time per call. */
@@ -74,6 +75,7 @@ export class ClusterIdStore implements IdStore {
       const write = async (shard: DirectoryShard) => {
         const own = hashed.filter(({ hash }) => contains(shard, hash)).map(({ id }) => id);
         if (own.length === 0) return;
+        await checkOwner(ports, keyspace);
         const owned = await ports.shardIds.write(await this.leaderOf(shard), shard.group, own);
         hashed = hashed.filter(({ hash }) => !contains(shard, hash) || !contains(owned, hash));
         left = hashed.map(({ id }) => id);

@@ -43,6 +43,7 @@ import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from 
 import {
   changeEach,
   checkMembers,
+  checkOwner,
   holdKeyspaces,
   releaseKeyspaces,
   untilUnblocked,
@@ -196,13 +197,14 @@ export class ClusterTarget implements RestoreTarget {
       ...(exact && overwrite && { exact }),
     };
     return this.route(keyspace, entries, overwrite, (group, bytes) =>
-      this.write(group, bytes, rule),
+      this.write(keyspace, group, bytes, rule),
     );
   }
 
   async swap(keyspace: Registration, entries: Uint8Array): Promise<void> {
     const { name, number } = findRegistered(this.ports, keyspace, "restore");
     const keyed = this.hashEntries(keyspace, entries, undefined);
+    await checkOwner(this.ports, keyspace);
     await this.ports.commitEntries({ name, number }, keyed, this.signal);
   }
 
@@ -255,7 +257,7 @@ export class ClusterTarget implements RestoreTarget {
     const writer = new Writer();
     writeBackupEntry(writer, { ...entry, key, identity: keyIdentity(key), value });
     const send = (group: number, bytes: Uint8Array) =>
-      this.write(group, bytes, { overwrite: true });
+      this.write(keyspace, group, bytes, { overwrite: true });
     await this.route(keyspace, writer.copy(), true, send, true);
   }
 
@@ -303,20 +305,24 @@ export class ClusterTarget implements RestoreTarget {
   }
 
   private async write(
+    keyspace: Registration,
     group: number,
     entries: Uint8Array,
     rule: ConflictRule,
   ): Promise<PlacedReply> {
     const { ports } = this;
     const { length } = entries;
+    await checkOwner(ports, keyspace);
     if (length <= PLACED_ENTRY_BYTES_MAX) {
       const command = { ...shardCommand.place(new Uint8Array(entries), rule.overwrite), ...rule };
       return (await ports.shardCommand(group, command)) as PlacedReply;
     }
     const leader = await ports.leader(group);
     if (leader === 0) return NOTHING_PLACED;
-    const place = (id: string) =>
-      ports.shardCommand(group, { type: "placeSpooled", id, length, ...rule });
+    const place = async (id: string) => {
+      await checkOwner(ports, keyspace);
+      return ports.shardCommand(group, { type: "placeSpooled", id, length, ...rule });
+    };
     return (await ports.spool.withUpload(leader, entries, place)) as PlacedReply;
   }
 

@@ -146,7 +146,11 @@ function number(body: Body, name: string): number {
 
 function registration(body: Body): Registration {
   const name = text(body, "keyspace");
-  return body.number === undefined ? { name } : { name, number: number(body, "number") };
+  return {
+    name,
+    ...(body.number !== undefined && { number: number(body, "number") }),
+    ...(body.owner !== undefined && { owner: text(body, "owner") }),
+  };
 }
 
 function records(body: Body, name: string): readonly Body[] {
@@ -158,6 +162,8 @@ function records(body: Body, name: string): readonly Body[] {
 function registrations(body: Body): readonly HeldKeyspace[] {
   return records(body, "keyspaces").map((keyspace) => ({
     blocks: keyspace.blocks === undefined ? undefined : text(keyspace, "blocks"),
+    adds: keyspace.adds === undefined ? undefined : text(keyspace, "adds"),
+    owner: keyspace.owner === undefined ? undefined : text(keyspace, "owner"),
     hasHookCalls: keyspace.hasHookCalls === true,
     name: text(keyspace, "name"),
     number: keyspace.number === undefined ? undefined : number(keyspace, "number"),

@@ -65,6 +65,16 @@ export interface RestoreHold {
   readonly since: number;
   /** The keys that restores overwrite. They take no other writes, and no snapshot or backup reads them. */
   readonly blocks?: readonly BlockedKeys[];
+  /** The unfinished restores, from which `blocks` follows. 0.5.0 records none. */
+  readonly claims?: readonly RestoreClaim[];
+}
+
+/** The keys of a keyspace that one restore has yet to finish. */
+export interface RestoreClaim {
+  /** The token of the run that may write them, or `null` once another has written some. */
+  readonly owner: string | null;
+  readonly keys: BlockedKeys;
+  readonly overwrites: boolean;
 }
 
 /** A change that the automatic policy has made. */

@@ -36,8 +36,8 @@ export class RemoteCluster implements BackupSource {
   };
   readonly ids: IdStore = {
     list: ({ name, number }, query) => this.call("backup/ids", { keyspace: name, number, query }),
-    write: ({ name, number }, ids) =>
-      this.call("restore/ids", { keyspace: name, number, ids: base64(packIds(ids)) }),
+    write: ({ name, number, owner }, ids) =>
+      this.call("restore/ids", { keyspace: name, number, owner, ids: base64(packIds(ids)) }),
   };
   private readonly server: Connection;
   private readonly signal: AbortSignal | undefined;
@@ -89,8 +89,8 @@ export class RemoteCluster implements BackupSource {
       },
       release: (keyspaces, by) =>
         this.call("restore/release", { keyspaces, by }, this.cleanupSignal()),
-      mark: async ({ name, number }, step) => {
-        await this.call("restore/mark", { keyspace: name, number, step });
+      mark: async ({ name, number, owner }, step) => {
+        await this.call("restore/mark", { keyspace: name, number, owner, step });
       },
       check: (keyspace, entries, rule = { overwrite: false }) =>
         this.send("restore/check", keyspace, entries, rule),
@@ -112,11 +112,11 @@ export class RemoteCluster implements BackupSource {
 
   private async send(
     operation: string,
-    { name, number }: Registration,
+    { name, number, owner }: Registration,
     entries: Uint8Array,
     rule: ConflictRule,
   ): Promise<PlacedEntries> {
-    const request = { keyspace: name, number, ...rule };
+    const request = { keyspace: name, number, owner, ...rule };
     if (!isLargeChunk(entries))
       return this.call(operation, { ...request, entries: base64(entries) });
     const upload = randomUUID();

@@ -1,0 +1,107 @@
+/** A restore owns its keys until it ends, is superseded or is abandoned. */
+
+import { join } from "node:path";
+import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
+import { openStore, type RestoreOptions } from "../../../ts/index.ts";
+import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
+import { expectCode } from "../node/support/errors.ts";
+import { scratchDirectory } from "../node/support/nodes.ts";
+
+const BRIEFLY = { timeout: 300 };
+
+let cluster: TestCluster;
+beforeAll(async () => {
+  cluster = await createTestCluster({ nodes: 1 });
+});
+afterEach(async () => {
+  vi.restoreAllMocks();
+  await cluster.nodes[0]!.fleet.admin.abandonRestore();
+});
+afterAll(() => cluster.close());
+
+/** A store whose backup has two keys, which have been deleted since. */
+async function openSaved(name: string) {
+  const { kv, fleet } = cluster.nodes[0]!;
+  const { admin } = fleet;
+  const store = await openStore<number>({ kv, name });
+  await store.set("secret/0", 1);
+  await store.set("other/0", 1);
+  const directory = join(scratchDirectory(), "backup");
+  await admin.backup(directory, { keyspaces: [name] });
+  await store.clear();
+  const restore = (options: RestoreOptions) =>
+    admin.restore(directory, { keyspaces: [name], ...options });
+  /** Runs a restore up to its first write. Returns a function that lets it continue. */
+  const start = async (options: RestoreOptions) => {
+    const [reached, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const spy = vi.spyOn(ClusterTarget.prototype, "place");
+    spy.mockImplementationOnce(async function (this: ClusterTarget, ...args) {
+      spy.mockRestore();
+      reached.resolve();
+      await resumed.promise;
+      return this.place(...args);
+    });
+    const running = restore(options);
+    await Promise.race([reached.promise, running]);
+    return () => {
+      resumed.resolve();
+      return running;
+    };
+  };
+  const holds = async () => (await admin.status()).problems.filter((it) => it.includes(name));
+  return { store, admin, restore, start, holds };
+}
+
+async function expectStopped(resume: () => Promise<unknown>): Promise<void> {
+  const { message } = await expectCode(resume, "BACKUP_FAILED");
+  expect(message).toContain("abandoned or a later restore took over");
+}
+
+test("a superseded restore writes nothing, and leaves the later one's keys blocked", async () => {
+  const { store, start } = await openSaved("superseded");
+  const first = await start({ overwrite: true });
+  const second = await start({ overwrite: true });
+  await expectStopped(first);
+  expect(await store.count()).toBe(0);
+  await expectCode(() => store.set("secret/0", 2, BRIEFLY), "RESTORE_IN_PROGRESS");
+  await second();
+  expect(await store.increment("secret/0", 1)).toBe(2);
+});
+
+test.each([true, false])(
+  "an abandoned restore writes nothing (overwrite: %s)",
+  async (overwrite) => {
+    const { store, admin, start } = await openSaved(`abandoned-${overwrite}`);
+    const resume = await start({ overwrite });
+    await admin.abandonRestore();
+    await expectStopped(resume);
+    expect(await store.count()).toBe(0);
+  },
+);
+
+test("a restore of a prefix stops a wider one, but not that of another prefix", async () => {
+  const { store, restore, start, holds } = await openSaved("nested");
+  const wide = await start({ overwrite: true });
+  const other = await start({ overwrite: true, prefix: "other/" });
+  await restore({ overwrite: true, prefix: "secret/" });
+  await expectStopped(wide);
+  await other();
+  await expectCode(() => store.set("third", 2, BRIEFLY), "RESTORE_IN_PROGRESS");
+  await restore({ overwrite: true });
+  expect(await holds()).toEqual([]);
+});
+
+test.each([true, false])(
+  "a restore of a prefix does not finish a wider one that adds keys (overwrite: %s)",
+  async (overwrite) => {
+    const { store, restore, start, holds } = await openSaved(`adding-${overwrite}`);
+    const wide = await start({});
+    await restore({ overwrite, prefix: "secret/" });
+    expect(await holds()).toHaveLength(1);
+    await store.set("secret/1", 2, BRIEFLY);
+    await restore({});
+    expect(await holds()).toEqual([]);
+    await expectStopped(wide);
+  },
+);
