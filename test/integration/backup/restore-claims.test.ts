@@ -105,3 +105,21 @@ test.each([true, false])(
     await expectStopped(wide);
   },
 );
+
+test("status tells unfinished restores apart, without their prefixes or locations", async () => {
+  const { restore, start, holds } = await openSaved("named");
+  const { time, directory } = await restore({ dryRun: true });
+  const resumes = [await start({ overwrite: true, prefix: "secret/" }), await start({})];
+  const problems = await holds();
+  const from = `from the backup or point of ${time}`;
+  expect(problems).toEqual([
+    expect.stringContaining(`only the keys with a prefix ${from}, and overwrites`),
+    expect.stringContaining(`all keys ${from}, and only adds`),
+  ]);
+  const [first, second] = problems.map((it) => Date.parse(/began at (\S+Z)/.exec(it)![1]!));
+  expect(first).toBeLessThan(second!);
+  expect(problems.join()).not.toContain("secret");
+  expect(problems.join()).not.toContain(directory);
+  for (const resume of resumes) await resume();
+  expect(await holds()).toEqual([]);
+});

@@ -199,6 +199,8 @@ export interface HeldKeyspace extends Registration {
   readonly blocks?: string | undefined;
   /** The `scopeOf` the keys that it adds instead. All by default. */
   readonly adds?: string | undefined;
+  /** When the restored backup or point began, in Unix milliseconds. */
+  readonly point?: number | undefined;
   /** Whether it gets saved hook calls. */
   readonly hasHookCalls?: boolean | undefined;
 }

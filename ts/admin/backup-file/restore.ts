@@ -132,9 +132,10 @@ class Restore {
     try {
       await this.finishRunningJobs(queues);
       await this.createMissing();
+      const point = Date.parse(this.plan.shown.time) || undefined;
       held = this.restores.map(({ into, hasHookCalls, sides: { name, options } }) => {
         const scope = { [options.overwrite ? "blocks" : "adds"]: scopeOf(options.prefix) };
-        return { name, number: into?.number, owner: this.owner, ...scope, hasHookCalls };
+        return { name, number: into?.number, owner: this.owner, ...scope, point, hasHookCalls };
       });
       await target.hold(held, "restore");
     } catch (error) {

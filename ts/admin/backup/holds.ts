@@ -29,6 +29,9 @@ import type {
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
 
+/** The claim that a request describes. */
+type OwnClaim = Omit<RestoreClaim, "since">;
+
 /** Parts whose keys are independent, and whose users would lose leases that they cannot renew. */
 const NEVER_BLOCKED: readonly unknown[] = ["locks", "presence", "schedules"];
 
@@ -50,7 +53,7 @@ export async function holdKeyspaces(
       const isOfOldRestore = hold?.by === "restore" && earlier.length === 0;
       if (!isOfOldRestore && others.length === earlier.length) free.add(name);
       else free.delete(name);
-      if (by === "restore") return holdOf([...others, own], since);
+      if (by === "restore") return holdOf([...others, { ...own, since }], since);
       // The end of an import must not release an unfinished restore.
       return hold?.by === "restore" ? hold : { by, since };
     });
@@ -64,7 +67,7 @@ export async function holdKeyspaces(
 }
 
 /** What remains of an earlier claim when a restore starts. */
-function afterStartOf(own: RestoreClaim, earlier: RestoreClaim): RestoreClaim[] {
+function afterStartOf(own: OwnClaim, earlier: RestoreClaim): RestoreClaim[] {
   if (covers(own.keys, earlier.keys) && (own.overwrites || !earlier.overwrites)) return [];
   // Its other keys are still incomplete, but it must not write over those of the later restore.
   const isStopped = own.overwrites && overlaps(own.keys, earlier.keys);
@@ -112,7 +115,7 @@ function superseded(keyspace: string): RaftKVError {
 function without(
   hold: RestoreHold | null,
   by: RestoreHold["by"],
-  own: RestoreClaim,
+  own: OwnClaim,
 ): RestoreHold | null {
   if (hold?.by !== by) return hold;
   return holdOf(hold.claims?.filter((it) => !isSame(it, own)) ?? [], hold.since);
@@ -125,13 +128,13 @@ function holdOf(claims: readonly RestoreClaim[], since: number): RestoreHold | n
 }
 
 /** The CLI of 0.5.0 sends no token, so all of its runs share the empty one. */
-function claimOf(ports: AdminPorts, keyspace: HeldKeyspace): RestoreClaim {
-  const { owner = "", blocks, adds } = keyspace;
+function claimOf(ports: AdminPorts, keyspace: HeldKeyspace): OwnClaim {
+  const { owner = "", blocks, adds, point } = keyspace;
   const overwrites = blockedBy(ports, keyspace) !== undefined;
-  return { owner, keys: keysOf(blocks ?? adds), overwrites };
+  return { owner, keys: keysOf(blocks ?? adds), overwrites, ...(point !== undefined && { point }) };
 }
 
-function isSame(claim: RestoreClaim, own: RestoreClaim): boolean {
+function isSame(claim: RestoreClaim, own: OwnClaim): boolean {
   return claim.owner === own.owner && claim.overwrites === own.overwrites;
 }
 
@@ -234,7 +237,7 @@ export async function checkMembers(ports: AdminPorts): Promise<void> {
 async function changeHolds(
   ports: AdminPorts,
   keyspaces: readonly HeldKeyspace[],
-  change: (hold: RestoreHold | null, own: RestoreClaim, name: string) => RestoreHold | null,
+  change: (hold: RestoreHold | null, own: OwnClaim, name: string) => RestoreHold | null,
 ): Promise<void> {
   if (keyspaces.length === 0) return;
   await ports.directoryCommand(emptyReport(Date.now()));

@@ -162,6 +162,7 @@ function records(body: Body, name: string): readonly Body[] {
 function registrations(body: Body): readonly HeldKeyspace[] {
   return records(body, "keyspaces").map((keyspace) => ({
     blocks: keyspace.blocks === undefined ? undefined : text(keyspace, "blocks"),
+    point: keyspace.point === undefined ? undefined : time(keyspace, "point"),
     adds: keyspace.adds === undefined ? undefined : text(keyspace, "adds"),
     owner: keyspace.owner === undefined ? undefined : text(keyspace, "owner"),
     hasHookCalls: keyspace.hasHookCalls === true,
@@ -180,6 +181,12 @@ function scannedKeyspaces(body: Body): readonly ScannedKeyspace[] {
       end: hash(range, "end"),
     })),
   }));
+}
+
+function time(body: Body, name: string): number {
+  const value = number(body, name);
+  if (!Number.isNaN(new Date(value).getTime())) return value;
+  throw invalidInput(`${name} must be a time in Unix milliseconds`);
 }
 
 function hash(body: Body, name: string): number {

@@ -1,5 +1,5 @@
 /** The status problem of an unfinished restore or import. */
-import type { DirectoryState } from "../../cluster/directory/state.ts";
+import type { DirectoryState, RestoreClaim, RestoreHold } from "../../cluster/directory/state.ts";
 import { ABANDON_ADVICE } from "../backup-file/common.ts";
 
 /** How many keyspaces a message names. */
@@ -10,27 +10,49 @@ export function isRestoring({ keyspaces }: DirectoryState): boolean {
   return [...keyspaces.values()].some(({ settings }) => settings.hold?.by === "restore");
 }
 
-/** Describes the keyspaces that a restore or an import holds, with the remedy. `only` selects holds by `since`. */
+/**
+ * Describes each restore or import that holds keyspaces, with the remedy. `only` selects holds by
+ * `since`. The text is shareable, so it names neither a prefix nor a backup's location.
+ */
 export function describeHolds(
   directory: DirectoryState | undefined,
   only?: ReadonlySet<number>,
 ): string[] {
-  const keyspaces = [...(directory?.keyspaces.values() ?? [])].filter(
-    ({ settings: { hold } }) => hold && (only?.has(hold.since) ?? true),
+  const held = [...(directory?.keyspaces.values() ?? [])].flatMap(
+    ({ name, settings: { hold } }) => {
+      if (!hold || only?.has(hold.since) === false) return [];
+      const { by, since, claims = [{ since }] } = hold;
+      return claims.map((claim): Held => ({ ...claim, name, by }));
+    },
   );
-  return (["restore", "import"] as const).flatMap((by) => {
-    const held = keyspaces.filter(({ settings }) => settings.hold?.by === by);
-    const since = held[0]?.settings.hold?.since;
-    if (since === undefined) return [];
-    const names = held.slice(0, NAMES_MAX).map(({ name }) => name);
-    if (held.length > NAMES_MAX) names.push(`${held.length - NAMES_MAX} more`);
-    const blocks = held.some(({ settings }) => settings.hold?.blocks);
-    const jobs =
-      by === "restore" ? "jobs, schedules, alarms and hooks" : "jobs, schedules and alarms";
-    const work = blocks ? `writes, snapshots, backups, ${jobs} in the restored keys` : jobs;
-    return [
-      `the ${work} of ${names.join(", ")} wait for the ${by} that began at ` +
-        `${new Date(since).toISOString()}. If it was interrupted, run it again, or ${ABANDON_ADVICE}`,
-    ];
-  });
+  // Only claims tell runs apart.
+  const runs = Map.groupBy(held, ({ by, keys, since, point }) => (keys ? `${since} ${point}` : by));
+  return [...runs.values()].map(describeRun);
+}
+
+/** A keyspace, and what is known about one run that holds it. */
+interface Held extends Partial<RestoreClaim> {
+  readonly name: string;
+  readonly by: RestoreHold["by"];
+  readonly since: number;
+}
+
+function describeRun(held: readonly Held[]): string {
+  const { by, since, point, keys } = held[0] as Held;
+  const names = held.slice(0, NAMES_MAX).map(({ name }) => name);
+  if (held.length > NAMES_MAX) names.push(`${held.length - NAMES_MAX} more`);
+  const overwrites = held.some((it) => it.overwrites);
+  const jobs =
+    by === "restore" ? "jobs, schedules, alarms and hooks" : "jobs, schedules and alarms";
+  const work = overwrites ? `writes, snapshots, backups, ${jobs} in the restored keys` : jobs;
+  const scope = keys?.prefix === undefined ? "all keys" : "only the keys with a prefix";
+  const what =
+    point === undefined
+      ? ""
+      : ` It restores ${scope} from the backup or point of ${new Date(point).toISOString()}, ` +
+        `and ${overwrites ? "overwrites existing keys" : "only adds missing keys"}.`;
+  return (
+    `the ${work} of ${names.join(", ")} wait for the ${by} that began at ` +
+    `${new Date(since).toISOString()}.${what} If it was interrupted, run it again, or ${ABANDON_ADVICE}`
+  );
 }

@@ -75,6 +75,9 @@ export interface RestoreClaim {
   readonly owner: string | null;
   readonly keys: BlockedKeys;
   readonly overwrites: boolean;
+  /** When the restore began to write, and when its backup or point began, in Unix milliseconds. */
+  readonly since: number;
+  readonly point?: number;
 }
 
 /** A change that the automatic policy has made. */
