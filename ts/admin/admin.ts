@@ -1,5 +1,11 @@
 /** The public administration API. */
 
+import { verifyBackup } from "../backup/open.ts";
+import { listPoints, type RestorePoint } from "../backup/points/catalog.ts";
+import { restoreBackup } from "../backup/restoring/restore.ts";
+import { openStorage } from "../backup/storage/open.ts";
+import type { BackupOptions, BackupView, RestoreOptions, RestoreView } from "../backup/types.ts";
+import { saveBackup } from "../backup/writing/save.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
 import { HASH_END, KEYS_PAGE, TOP_SHARDS_MAX } from "../base/limits.ts";
 import { checkOptions, invalidOption, isRecord, optionError } from "../base/validation.ts";
@@ -10,17 +16,6 @@ import type { RecoveryResult } from "../cluster/recovery/result.ts";
 import { checkBackupOptions, checkRestoreOptions, checkStatusOptions } from "./backup/options.ts";
 import { ClusterSource } from "./backup/source.ts";
 import { ClusterTarget } from "./backup/target.ts";
-import { verifyBackup } from "./backup-file/open.ts";
-import { listPoints, type RestorePoint } from "./backup-file/points/catalog.ts";
-import { restoreBackup } from "./backup-file/restore.ts";
-import { saveBackup } from "./backup-file/save.ts";
-import { openStorage } from "./backup-file/storage/open.ts";
-import type {
-  BackupOptions,
-  BackupView,
-  RestoreOptions,
-  RestoreView,
-} from "./backup-file/types.ts";
 import { invalidInput, requireString } from "./input.ts";
 import { findKeyspace, findLatest } from "./lookup.ts";
 import { command, get, type KeysOptions, keys, query } from "./operations/data.ts";

@@ -1,5 +1,6 @@
 /** Resolves names given by an operator, and suggests corrections for unknown ones. */
 
+import type { Registration } from "../backup/ports.ts";
 import { type ErrorCode, RaftKVError } from "../base/errors.ts";
 import { within } from "../base/flow/deadline.ts";
 import { ADMIN_CALL_MS } from "../base/limits.ts";
@@ -8,7 +9,6 @@ import { emptyReport } from "../cluster/directory/commands.ts";
 import type { DirectoryShard, KeyspaceEntry } from "../cluster/directory/state.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
-import type { Registration } from "./backup-file/ports.ts";
 import { shortName } from "./format.ts";
 import type { AdminPorts } from "./ports.ts";
 

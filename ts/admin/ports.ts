@@ -1,5 +1,6 @@
 /** The admin layer's dependencies. */
 
+import type { KeyspaceDescription } from "../backup/ports.ts";
 import type { Key } from "../base/codec/key.ts";
 import type { KeyPrefix } from "../base/codec/key-prefix.ts";
 import type { PreviewOptions } from "../base/codec/preview.ts";
@@ -20,7 +21,6 @@ import type {
 } from "../shard/protocol/requests.ts";
 import type { ConflictChecks } from "./backup/conflicts.ts";
 import type { ShardIdCalls } from "./backup/shard-ids.ts";
-import type { KeyspaceDescription } from "./backup-file/ports.ts";
 import type { ValuePreview } from "./browse-types.ts";
 import type { NodeReports } from "./reports/reports.ts";
 import type { ShardInformation } from "./types.ts";

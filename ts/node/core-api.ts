@@ -1,11 +1,11 @@
 /** The public API that parts are built on. `index.ts` exports it together with the nodes and the store. */
 export type { AdminFunctions } from "../admin/admin.ts";
-export type { RestorePoint } from "../admin/backup-file/points/catalog.ts";
-export type * from "../admin/backup-file/types.ts";
 export type { KeysOptions } from "../admin/operations/data.ts";
 export type { DrainOptions } from "../admin/operations/maintenance.ts";
 export type { GroupWithoutLeader, MemberState } from "../admin/reports/group-survey.ts";
 export type * from "../admin/types.ts";
+export type { RestorePoint } from "../backup/points/catalog.ts";
+export type * from "../backup/types.ts";
 export type { Key, KeyRefusal } from "../base/codec/key.ts";
 export type { KeyPrefix } from "../base/codec/key-prefix.ts";
 export { copyValue } from "../base/codec/value.ts";

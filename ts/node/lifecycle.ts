@@ -1,12 +1,12 @@
 /** The lifecycle of a node, from `activate` to `close`. */
 
 import { AdminFunctions } from "../admin/admin.ts";
-import { openStorage } from "../admin/backup-file/storage/open.ts";
 import { Dashboard } from "../admin/dashboard/dashboard.ts";
 import type { Route } from "../admin/http/route.ts";
 import { AdminServer } from "../admin/http/server.ts";
 import { QueueMonitor, type QueuePorts } from "../admin/queues/monitor.ts";
 import type { ManagedQueue } from "../admin/queues/ports.ts";
+import { openStorage } from "../backup/storage/open.ts";
 import { RaftKVError } from "../base/errors.ts";
 import { pause } from "../base/flow/deadline.ts";
 import { scheduler } from "../base/flow/scheduler.ts";

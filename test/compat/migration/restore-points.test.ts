@@ -1,7 +1,7 @@
 /** Restore points of every released format can be listed and restored. */
 import { expect, it } from "vitest";
-import { listPoints } from "../../../ts/admin/backup-file/points/catalog.ts";
-import { DirectoryStorage } from "../../../ts/admin/backup-file/storage/directory.ts";
+import { listPoints } from "../../../ts/backup/points/catalog.ts";
+import { DirectoryStorage } from "../../../ts/backup/storage/directory.ts";
 import { openStore } from "../../../ts/index.ts";
 import { registerModule } from "../../integration/node/support/modules.ts";
 import { openNode, scratchDirectory } from "../../integration/node/support/nodes.ts";

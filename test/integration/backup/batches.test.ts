@@ -2,9 +2,9 @@
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
-import { verifyBackup } from "../../../ts/admin/backup-file/open.ts";
-import type { BackupSource } from "../../../ts/admin/backup-file/ports.ts";
-import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { verifyBackup } from "../../../ts/backup/open.ts";
+import type { BackupSource } from "../../../ts/backup/ports.ts";
+import { saveBackup } from "../../../ts/backup/writing/save.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import {
   BACKUP_BATCH_BYTES,

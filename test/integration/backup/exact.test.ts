@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { KeyspaceSides } from "../../../ts/admin/backup-file/keyspace-sides.ts";
+import { KeyspaceSides } from "../../../ts/backup/restoring/keyspace-sides.ts";
 import { openStore, type RaftKVNode, type ValuePerKey } from "../../../ts/index.ts";
 import { openLocks, openQueue } from "../../../ts/parts/index.ts";
 import { createTestCluster } from "../../../ts/tools/testing/index.ts";

@@ -16,14 +16,10 @@ import { open } from "node:fs/promises";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import { serializeManifest } from "../../../ts/admin/backup-file/format.ts";
-import { openBackup, verifyBackup } from "../../../ts/admin/backup-file/open.ts";
-import type {
-  BackupSource,
-  EntryChunk,
-  Registration,
-} from "../../../ts/admin/backup-file/ports.ts";
-import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { serializeManifest } from "../../../ts/backup/format.ts";
+import { openBackup, verifyBackup } from "../../../ts/backup/open.ts";
+import type { BackupSource, EntryChunk, Registration } from "../../../ts/backup/ports.ts";
+import { saveBackup } from "../../../ts/backup/writing/save.ts";
 import { encodeValue } from "../../../ts/base/codec/value.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import { HASH_END } from "../../../ts/base/limits.ts";

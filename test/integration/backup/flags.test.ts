@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { openBackup } from "../../../ts/admin/backup-file/open.ts";
-import { planRestore } from "../../../ts/admin/backup-file/restore-plan.ts";
+import { openBackup } from "../../../ts/backup/open.ts";
+import { planRestore } from "../../../ts/backup/restoring/restore-plan.ts";
 import { Deadline } from "../../../ts/base/flow/deadline.ts";
 import {
   createNode,

@@ -1,8 +1,8 @@
 /** Consensus groups and index definitions in backups. */
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
-import { saveBackup } from "../../../ts/admin/backup-file/save.ts";
+import { restoreBackup } from "../../../ts/backup/restoring/restore.ts";
+import { saveBackup } from "../../../ts/backup/writing/save.ts";
 import { type DataModule, openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { remoteOf } from "../admin/support/requests.ts";
 import { startCluster } from "../node/support/cluster.ts";

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { expirePoints } from "../../../ts/admin/backup-file/points/expire.ts";
+import { expirePoints } from "../../../ts/backup/points/expire.ts";
 import type { DataModule, RaftKVNode, RestoreOptions, ValuePerKey } from "../../../ts/index.ts";
 import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";

@@ -3,7 +3,7 @@ import { execFileSync } from "node:child_process";
 import { closeSync, openSync, readdirSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { FILE_CALL_MS_MAX } from "../../../ts/admin/backup-file/storage/file-calls.ts";
+import { FILE_CALL_MS_MAX } from "../../../ts/backup/storage/file-calls.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { scratchDirectory } from "../process/support/programs.ts";
 import { bytesOf, MIB, namesIn, storageAt, testStorage } from "./support/storage-contract.ts";

@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { describe, expect, it, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
-import { KeyspaceSides } from "../../../ts/admin/backup-file/keyspace-sides.ts";
-import { restoreBackup } from "../../../ts/admin/backup-file/restore.ts";
+import { KeyspaceSides } from "../../../ts/backup/restoring/keyspace-sides.ts";
+import { restoreBackup } from "../../../ts/backup/restoring/restore.ts";
 import { defineModel, openStore } from "../../../ts/index.ts";
 import { remoteOf } from "../admin/support/requests.ts";
 import { FOUR_SHARDS, range } from "../node/listing/support.ts";

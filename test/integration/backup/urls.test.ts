@@ -6,7 +6,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { inspect } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
-import { verifyBackup } from "../../../ts/admin/backup-file/open.ts";
+import { verifyBackup } from "../../../ts/backup/open.ts";
 import { startNode } from "../import-export/support.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { scratchDirectory, startCommand } from "../process/support/programs.ts";

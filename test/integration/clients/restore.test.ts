@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
-import { MANIFEST_FILE, serializeManifest } from "../../../ts/admin/backup-file/format.ts";
+import { MANIFEST_FILE, serializeManifest } from "../../../ts/backup/format.ts";
 import { openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { openCounters } from "../../../ts/parts/index.ts";
 import { expectCode } from "../node/support/errors.ts";

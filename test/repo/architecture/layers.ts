@@ -11,6 +11,7 @@ export const LAYERS: readonly string[] = [
   "calls",
   "config",
   "cluster",
+  "backup",
   "admin",
   "node",
   "parts",
@@ -83,12 +84,7 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
   "cluster/placement": ["replica/machine", "base/group-overrides"],
   "cluster/resharding": ["cluster/directory", "cluster/placement", "shard/protocol"],
   cluster: ["config/logging", "cluster/placement", "cluster/directory"],
-  "admin/backup-file": [
-    "base/version",
-    "base/backup-location",
-    "shard/protocol",
-    "cluster/directory",
-  ],
+  backup: ["base/version", "base/backup-location", "shard/protocol", "cluster/directory"],
   "cluster/planner": ["cluster/resharding", "calls/rpc", "base/cgroups"],
   "admin/types": ["cluster"],
   "admin/format": ["admin/types"],
@@ -97,7 +93,7 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
   // The calls that a shard's leader serves for backups. They need no `AdminPorts`.
   "admin/backup/conflicts": ["cluster/planner"],
   "admin/backup/shard-ids": ["cluster/planner", "cluster"],
-  admin: ["admin/reports", "admin/backup/conflicts", "admin/backup/shard-ids", "admin/backup-file"],
+  admin: ["admin/reports", "admin/backup/conflicts", "admin/backup/shard-ids", "backup"],
   "admin/indexes/types": ["admin"],
   "admin/operations": ["admin/indexes/types", "calls/schedules"],
   "admin/status": ["admin/operations"],
@@ -122,7 +118,9 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
 
 /** The siblings that a component's subfolder may import. An unlisted one may import none. */
 export const SIBLINGS: Readonly<Record<string, readonly string[]>> = {
-  "admin/backup-file/points": ["storage"],
+  "backup/points": ["storage"],
+  "backup/restoring": ["reading"],
+  "backup/writing": ["points", "reading", "storage"],
   "cluster/health": ["reconfiguration"],
   "cluster/membership": ["groups"],
   "cluster/recovery": ["groups", "membership"],

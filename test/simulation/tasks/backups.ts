@@ -7,8 +7,8 @@ import type {
   EntryChunk,
   OpenedRange,
   Registration,
-} from "../../../ts/admin/backup-file/ports.ts";
-import { withSnapshot } from "../../../ts/admin/backup-file/snapshot.ts";
+} from "../../../ts/backup/ports.ts";
+import { withSnapshot } from "../../../ts/backup/reading/snapshot.ts";
 import { Reader } from "../../../ts/base/codec/index.ts";
 import { HASH_END } from "../../../ts/base/limits.ts";
 import type { ValuePerKey } from "../../../ts/shard/module/module.ts";

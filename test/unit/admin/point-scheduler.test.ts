@@ -1,12 +1,12 @@
 /** Who writes restore points and when, in virtual time, and what the status says about it. */
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PointScheduler } from "../../../ts/admin/backup/point-scheduler.ts";
-import type { RestorePoint } from "../../../ts/admin/backup-file/points/catalog.ts";
-import type { Omission } from "../../../ts/admin/backup-file/types.ts";
 import {
   type RestorePointFacts,
   restorePointFindings,
 } from "../../../ts/admin/status/restore-points.ts";
+import type { RestorePoint } from "../../../ts/backup/points/catalog.ts";
+import type { Omission } from "../../../ts/backup/types.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import { pause } from "../../../ts/base/flow/deadline.ts";
 import {

@@ -1,5 +1,13 @@
 /** Presents the application's consensus groups to backups and restores as keyspaces. */
 
+import { groupOf, isSavedGroup, savedNameOf } from "../../backup/group-names.ts";
+import type {
+  KeyspaceDescription,
+  Registration,
+  SourceKeyspace,
+  TargetKeyspace,
+} from "../../backup/ports.ts";
+import type { Omission } from "../../backup/types.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { checkOverrides, pickOverrides } from "../../base/group-overrides.ts";
 import { HASH_END } from "../../base/limits.ts";
@@ -10,14 +18,6 @@ import {
   isApplicationGroup,
   isNativeGroup,
 } from "../../cluster/placement/group.ts";
-import { groupOf, isSavedGroup, savedNameOf } from "../backup-file/group-names.ts";
-import type {
-  KeyspaceDescription,
-  Registration,
-  SourceKeyspace,
-  TargetKeyspace,
-} from "../backup-file/ports.ts";
-import type { Omission } from "../backup-file/types.ts";
 import { findSameKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 

@@ -1,5 +1,12 @@
 /** Sets and ends the holds of restores and imports, and keeps backups out of their scope. */
 
+import { isSavedGroup } from "../../backup/group-names.ts";
+import type {
+  HeldKeyspace,
+  Registration,
+  ScannedKeyspace,
+  SnapshotSource,
+} from "../../backup/ports.ts";
 import { decodeValue, type Key } from "../../base/codec/index.ts";
 import type { BlockedKeys, KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { isTransient, RaftKVError } from "../../base/errors.ts";
@@ -19,13 +26,6 @@ import {
 } from "../../shard/protocol/requests.ts";
 import { blocksKey } from "../../shard/protocol/restore-scope.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
-import { isSavedGroup } from "../backup-file/group-names.ts";
-import type {
-  HeldKeyspace,
-  Registration,
-  ScannedKeyspace,
-  SnapshotSource,
-} from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
 

@@ -1,5 +1,8 @@
 /** Routes the reads and writes of commands' idempotency keys to the shards that own them. */
 
+import { isSavedGroup } from "../../backup/group-names.ts";
+import type { IdPage, IdQuery, IdStore } from "../../backup/id-store.ts";
+import type { Registration } from "../../backup/ports.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS } from "../../base/limits.ts";
@@ -11,9 +14,6 @@ import {
 import { routedShards } from "../../cluster/groups/availability.ts";
 import type { CommandId } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
-import { isSavedGroup } from "../backup-file/group-names.ts";
-import type { IdPage, IdQuery, IdStore } from "../backup-file/id-store.ts";
-import type { Registration } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
 import { checkOwner } from "./holds.ts";

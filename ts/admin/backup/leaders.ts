@@ -1,5 +1,7 @@
 /** Finds the leaders that a backup reads from, and describes their scans. */
 
+import { groupOf, isSavedGroup } from "../../backup/group-names.ts";
+import type { OpenedRange } from "../../backup/ports.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
 import { keyspaceOfShardName } from "../../cluster/directory/state.ts";
@@ -7,8 +9,6 @@ import { isApplicationGroup } from "../../cluster/placement/group.ts";
 import { groupById, holdersOf } from "../../cluster/placement/state.ts";
 import { SnapshotCoordinator } from "../../cluster/snapshots/coordinator.ts";
 import type { OpenedScan } from "../../cluster/snapshots/shard-scan.ts";
-import { groupOf, isSavedGroup } from "../backup-file/group-names.ts";
-import type { OpenedRange } from "../backup-file/ports.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
 

@@ -1,12 +1,12 @@
 /** Validates backup and restore options. */
 
 import { isUint8Array } from "node:util/types";
+import type { RestoreSettings } from "../../backup/restoring/restore.ts";
+import type { BackupOptions, RestoreOptions } from "../../backup/types.ts";
 import { copyKey } from "../../base/codec/key.ts";
 import type { KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { checkNames } from "../../base/validation.ts";
 import { checkKeyspaceName } from "../../config/options/checks.ts";
-import type { RestoreSettings } from "../backup-file/restore.ts";
-import type { BackupOptions, RestoreOptions } from "../backup-file/types.ts";
 import { invalidInput } from "../input.ts";
 import { readRestoreTime } from "./restore-time.ts";
 

@@ -1,4 +1,6 @@
 /** Decides when this member writes a restore point, and writes it under the fleet's lock. */
+
+import type { PointOptions, PointResult } from "../../backup/writing/point.ts";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
 import { ENDED, pause, within } from "../../base/flow/deadline.ts";
@@ -12,7 +14,6 @@ import type {
 } from "../../cluster/placement/restore-points.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
-import type { PointOptions, PointResult } from "../backup-file/points/write.ts";
 
 /** The longest time between two looks at the fleet's record. */
 const POLL_MS_MAX = 1_000;

@@ -1,5 +1,18 @@
 /** The cluster side of a backup. */
 
+import {
+  type BackupSource,
+  type ChunkBatch,
+  type ClusterDescription,
+  describeKeyspace,
+  type OpenedRange,
+  type Registration,
+  type ScannedKeyspace,
+  type ScannedSnapshot,
+  type SnapshotSource,
+  type SourceKeyspace,
+} from "../../backup/ports.ts";
+import type { Omission } from "../../backup/types.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { declarationsOf } from "../../base/indexes/definition.ts";
@@ -13,19 +26,6 @@ import {
   ShardsUnavailable,
   type SnapshotCoordinator,
 } from "../../cluster/snapshots/coordinator.ts";
-import {
-  type BackupSource,
-  type ChunkBatch,
-  type ClusterDescription,
-  describeKeyspace,
-  type OpenedRange,
-  type Registration,
-  type ScannedKeyspace,
-  type ScannedSnapshot,
-  type SnapshotSource,
-  type SourceKeyspace,
-} from "../backup-file/ports.ts";
-import type { Omission } from "../backup-file/types.ts";
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { keyspaceViews } from "../status/overview.ts";

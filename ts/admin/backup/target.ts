@@ -1,5 +1,16 @@
 /** The cluster side of a restore. */
 
+import { isSavedGroup, savedNameOf } from "../../backup/group-names.ts";
+import type {
+  HeldKeyspace,
+  PlacedEntries,
+  PlacementRule,
+  Registration,
+  RestoreStep,
+  RestoreTarget,
+  TargetKeyspace,
+  WantedKeyspace,
+} from "../../backup/ports.ts";
 import { type Key, keyIdentity, Reader, Writer, writeKey } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause, within } from "../../base/flow/deadline.ts";
@@ -26,17 +37,6 @@ import {
   shardRead,
 } from "../../shard/protocol/requests.ts";
 import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
-import { isSavedGroup, savedNameOf } from "../backup-file/group-names.ts";
-import type {
-  HeldKeyspace,
-  PlacedEntries,
-  PlacementRule,
-  Registration,
-  RestoreStep,
-  RestoreTarget,
-  TargetKeyspace,
-  WantedKeyspace,
-} from "../backup-file/ports.ts";
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from "./groups.ts";

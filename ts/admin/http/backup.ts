@@ -4,13 +4,8 @@
  * as base64 in JSON. A backup gets them in binary, since base64 would dominate its event-loop time.
  */
 
-import { HASH_END } from "../../base/limits.ts";
-import { isRecord } from "../../base/validation.ts";
-import type { Spool } from "../../calls/rpc/spool.ts";
-import { outdatedError } from "../../cluster/placement/feature-level.ts";
-import { unpackIds } from "../../shard/protocol/command-id.ts";
-import { isSavedGroup } from "../backup-file/group-names.ts";
-import type { IdQuery } from "../backup-file/id-store.ts";
+import { isSavedGroup } from "../../backup/group-names.ts";
+import type { IdQuery } from "../../backup/id-store.ts";
 import type {
   BackupSource,
   HeldKeyspace,
@@ -20,7 +15,12 @@ import type {
   RestoreTarget,
   ScannedKeyspace,
   SnapshotHandle,
-} from "../backup-file/ports.ts";
+} from "../../backup/ports.ts";
+import { HASH_END } from "../../base/limits.ts";
+import { isRecord } from "../../base/validation.ts";
+import type { Spool } from "../../calls/rpc/spool.ts";
+import { outdatedError } from "../../cluster/placement/feature-level.ts";
+import { unpackIds } from "../../shard/protocol/command-id.ts";
 import { invalidInput } from "../input.ts";
 import type { Json } from "../types.ts";
 import type { Route } from "./route.ts";

@@ -1,14 +1,14 @@
 /** Selects the keyspace of an import. */
 
-import { RaftKVError } from "../../base/errors.ts";
-import { AUTOMATIC_POLICY, withoutKind } from "../../base/policy.ts";
-import { REPLICAS_DEFAULT } from "../../config/options/raft-options.ts";
-import { hintFor } from "../backup-file/common.ts";
+import { hintFor } from "../../backup/common.ts";
 import {
   type ClusterDescription,
   describeKeyspace,
   type KeyspaceDescription,
-} from "../backup-file/ports.ts";
+} from "../../backup/ports.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { AUTOMATIC_POLICY, withoutKind } from "../../base/policy.ts";
+import { REPLICAS_DEFAULT } from "../../config/options/raft-options.ts";
 
 /** The keyspace of `openStore()` without a name. */
 export const STORE_NAME = "store";

@@ -1,15 +1,15 @@
 /** Reads a keyspace through a consistent snapshot, and formats it as JSON Lines. */
 
+import type { BackupSource, Registration } from "../../backup/ports.ts";
+import { scanEntries } from "../../backup/reading/scan.ts";
+import { withSnapshot } from "../../backup/reading/snapshot.ts";
+import { describeUnmatched } from "../../backup/restoring/unmatched-prefix.ts";
 import type { Key } from "../../base/codec/key.ts";
 import { hasPrefix, type KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
 import { scopeOf } from "../../shard/protocol/restore-scope.ts";
-import type { BackupSource, Registration } from "../backup-file/ports.ts";
-import { scanEntries } from "../backup-file/scan.ts";
-import { withSnapshot } from "../backup-file/snapshot.ts";
-import { describeUnmatched } from "../backup-file/unmatched-prefix.ts";
 import { formatRecord } from "./record.ts";
 
 /** Whole lines of an export. */

@@ -1,5 +1,7 @@
 /** Writes a stream of records into a keyspace, as backup entries through the restore interface. */
 
+import type { EntryChunk, RestoreTarget, TargetKeyspace } from "../../backup/ports.ts";
+import { sendChunks } from "../../backup/restoring/send-chunks.ts";
 import { ChunkedEncoding } from "../../base/codec/chunked.ts";
 import {
   type Key,
@@ -20,8 +22,6 @@ import {
 import { encodeExpiryField, withAlarms } from "../../shard/module/alarms.ts";
 import { ALARM } from "../../shard/module/expiry.ts";
 import { writeBackupEntryHeader } from "../../shard/protocol/entry-codec.ts";
-import type { EntryChunk, RestoreTarget, TargetKeyspace } from "../backup-file/ports.ts";
-import { sendChunks } from "../backup-file/send-chunks.ts";
 import { invalidInput } from "../input.ts";
 import type { Destination } from "./destination.ts";
 import type { DataRecord } from "./record.ts";

@@ -1,4 +1,6 @@
 /** The status of continuous restore points, from the fleet's record and the members' options. */
+
+import { ABANDON_ADVICE } from "../../backup/common.ts";
 import type {
   PointFailure,
   RestorePointsRecord,
@@ -6,7 +8,6 @@ import type {
 } from "../../cluster/placement/restore-points.ts";
 import { type FleetState, heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
-import { ABANDON_ADVICE } from "../backup-file/common.ts";
 import { spanText } from "../format.ts";
 import type { BackupReport, DeploymentFindings } from "../reports/deployment.ts";
 import type { RestorePointsView } from "../types.ts";

@@ -1,6 +1,7 @@
 /** The status problem of an unfinished restore or import. */
+
+import { ABANDON_ADVICE } from "../../backup/common.ts";
 import type { DirectoryState, RestoreClaim, RestoreHold } from "../../cluster/directory/state.ts";
-import { ABANDON_ADVICE } from "../backup-file/common.ts";
 
 /** How many keyspaces a message names. */
 const NAMES_MAX = 5;

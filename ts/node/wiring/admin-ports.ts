@@ -1,10 +1,10 @@
 /** Connects the admin layer to a node. */
 
-import { groupOf, isSavedGroup } from "../../admin/backup-file/group-names.ts";
-import type { KeyspaceDescription } from "../../admin/backup-file/ports.ts";
 import type { ValuePreview } from "../../admin/browse-types.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import type { ShardInformation } from "../../admin/types.ts";
+import { groupOf, isSavedGroup } from "../../backup/group-names.ts";
+import type { KeyspaceDescription } from "../../backup/ports.ts";
 import type { Key } from "../../base/codec/key.ts";
 import { type PreviewOptions, previewOf } from "../../base/codec/preview.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";

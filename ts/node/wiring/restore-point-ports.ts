@@ -3,20 +3,16 @@
 import { describeGroups } from "../../admin/backup/groups.ts";
 import type { PointSchedulerPorts } from "../../admin/backup/point-scheduler.ts";
 import { ClusterSource } from "../../admin/backup/source.ts";
-import { ignoreDamage } from "../../admin/backup-file/format.ts";
-import { hasOtherCluster } from "../../admin/backup-file/points/catalog.ts";
-import { expirePoints } from "../../admin/backup-file/points/expire.ts";
-import {
-  findSeriesEnd,
-  type PointHistory,
-  readLast,
-} from "../../admin/backup-file/points/series.ts";
-import { writePoint } from "../../admin/backup-file/points/write.ts";
-import { scanEntries } from "../../admin/backup-file/scan.ts";
-import { openStorage } from "../../admin/backup-file/storage/open.ts";
-import type { BackupStorage } from "../../admin/backup-file/storage/storage.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
 import { isRestoring } from "../../admin/status/restores.ts";
+import { ignoreDamage } from "../../backup/format.ts";
+import { hasOtherCluster } from "../../backup/points/catalog.ts";
+import { expirePoints } from "../../backup/points/expire.ts";
+import { findSeriesEnd, type PointHistory, readLast } from "../../backup/points/series.ts";
+import { scanEntries } from "../../backup/reading/scan.ts";
+import { openStorage } from "../../backup/storage/open.ts";
+import type { BackupStorage } from "../../backup/storage/storage.ts";
+import { writePoint } from "../../backup/writing/point.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { shareable } from "../../base/redaction.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";

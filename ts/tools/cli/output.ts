@@ -1,8 +1,8 @@
 /** Streams a command's data to a file or to standard output. */
 import { randomUUID } from "node:crypto";
 import { open, realpath, rename, rm, stat } from "node:fs/promises";
-import { backupFailed } from "../../admin/backup-file/format.ts";
-import { PRIVATE_FILE } from "../../admin/backup-file/permissions.ts";
+import { backupFailed } from "../../backup/format.ts";
+import { PRIVATE_FILE } from "../../backup/storage/permissions.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { within } from "../../base/flow/deadline.ts";
 import { writeToStdout } from "./signals.ts";

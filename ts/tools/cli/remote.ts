@@ -1,7 +1,7 @@
 /** The cluster interfaces of backup, restore, export and import, over HTTP. */
 
 import { randomUUID } from "node:crypto";
-import type { IdStore } from "../../admin/backup-file/id-store.ts";
+import type { IdStore } from "../../backup/id-store.ts";
 import type {
   BackupSource,
   ChunkBatch,
@@ -13,7 +13,7 @@ import type {
   RestoreTarget,
   SnapshotSource,
   TargetKeyspace,
-} from "../../admin/backup-file/ports.ts";
+} from "../../backup/ports.ts";
 import { ERROR_CODES, type ErrorAction, type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { chunksOf } from "../../calls/rpc/spool.ts";
 import { outdatedError } from "../../cluster/placement/feature-level.ts";

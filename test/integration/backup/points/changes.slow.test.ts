@@ -2,7 +2,7 @@
 import { cpSync, rmSync } from "node:fs";
 import { expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
-import { INCREMENTS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
+import { INCREMENTS_MAX } from "../../../../ts/backup/points/base.ts";
 import { SnapshotCoordinator } from "../../../../ts/cluster/snapshots/coordinator.ts";
 import { openStore, type RaftKVNode, type ValuePerKey } from "../../../../ts/index.ts";
 import { createTestCluster } from "../../../../ts/tools/testing/index.ts";

@@ -1,7 +1,7 @@
 /** Restore points leave out the keyspaces that they cannot read, and say so. */
 import { expect, it, vi } from "vitest";
-import { listPoints } from "../../../../ts/admin/backup-file/points/catalog.ts";
-import { expirePoints } from "../../../../ts/admin/backup-file/points/expire.ts";
+import { listPoints } from "../../../../ts/backup/points/catalog.ts";
+import { expirePoints } from "../../../../ts/backup/points/expire.ts";
 import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
 import { ShardTransactions } from "../../../../ts/shard/leader/transactions/shard-transactions.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";

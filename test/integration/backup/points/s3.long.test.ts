@@ -1,9 +1,9 @@
 /** A series of restore points on a real S3 server. */
 import { expect, test } from "vitest";
-import { INCREMENTS_MAX } from "../../../../ts/admin/backup-file/points/base.ts";
-import { listPoints } from "../../../../ts/admin/backup-file/points/catalog.ts";
-import { expirePoints } from "../../../../ts/admin/backup-file/points/expire.ts";
-import { filesOf } from "../../../../ts/admin/backup-file/points/manifest.ts";
+import { INCREMENTS_MAX } from "../../../../ts/backup/points/base.ts";
+import { listPoints } from "../../../../ts/backup/points/catalog.ts";
+import { expirePoints } from "../../../../ts/backup/points/expire.ts";
+import { filesOf } from "../../../../ts/backup/points/manifest.ts";
 import { openStore } from "../../../../ts/index.ts";
 import { range } from "../../node/listing/support.ts";
 import { expectCode } from "../../node/support/errors.ts";

@@ -3,18 +3,18 @@ import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
-import { type OpenOptions, withBackup } from "../../../../ts/admin/backup-file/open.ts";
-import type { RestorePoint } from "../../../../ts/admin/backup-file/points/catalog.ts";
-import { type PointManifest, readPoint } from "../../../../ts/admin/backup-file/points/manifest.ts";
-import type { PointHistory } from "../../../../ts/admin/backup-file/points/series.ts";
+import { type OpenOptions, withBackup } from "../../../../ts/backup/open.ts";
+import type { RestorePoint } from "../../../../ts/backup/points/catalog.ts";
+import { type PointManifest, readPoint } from "../../../../ts/backup/points/manifest.ts";
+import type { PointHistory } from "../../../../ts/backup/points/series.ts";
+import { DirectoryStorage } from "../../../../ts/backup/storage/directory.ts";
+import { openStorage } from "../../../../ts/backup/storage/open.ts";
+import type { BackupStorage } from "../../../../ts/backup/storage/storage.ts";
 import {
   type PointOptions,
   type PointResult,
   writePoint,
-} from "../../../../ts/admin/backup-file/points/write.ts";
-import { DirectoryStorage } from "../../../../ts/admin/backup-file/storage/directory.ts";
-import { openStorage } from "../../../../ts/admin/backup-file/storage/open.ts";
-import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
+} from "../../../../ts/backup/writing/point.ts";
 import { Reader } from "../../../../ts/base/codec/index.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
 import { readEntry } from "../../../../ts/shard/protocol/entry-codec.ts";

@@ -1,9 +1,9 @@
 /** The tests that every `BackupStorage` must pass. */
 import { randomBytes } from "node:crypto";
 import { expect, onTestFinished, test } from "vitest";
-import { isMissingObject } from "../../../../ts/admin/backup-file/storage/errors.ts";
-import { openStorage } from "../../../../ts/admin/backup-file/storage/open.ts";
-import type { BackupStorage } from "../../../../ts/admin/backup-file/storage/storage.ts";
+import { isMissingObject } from "../../../../ts/backup/storage/errors.ts";
+import { openStorage } from "../../../../ts/backup/storage/open.ts";
+import type { BackupStorage } from "../../../../ts/backup/storage/storage.ts";
 import { RaftKVError } from "../../../../ts/base/errors.ts";
 import { expectCode } from "../../node/support/errors.ts";
 import { collect } from "../../node/support/waiting.ts";

@@ -1,8 +1,8 @@
 /** Snapshots, backups and restore points show one moment, and spread no member's delay. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
-import { scanEntries } from "../../../../ts/admin/backup-file/scan.ts";
-import { withSnapshot } from "../../../../ts/admin/backup-file/snapshot.ts";
+import { scanEntries } from "../../../../ts/backup/reading/scan.ts";
+import { withSnapshot } from "../../../../ts/backup/reading/snapshot.ts";
 import { SnapshotParticipant } from "../../../../ts/cluster/snapshots/participant.ts";
 import { defineModel, openStore, type RaftKVNode, type Store } from "../../../../ts/index.ts";
 import { ShardTransactions } from "../../../../ts/shard/leader/transactions/shard-transactions.ts";

@@ -1,13 +1,13 @@
 /** `raft-kv backup DIR`, `raft-kv abandon-restore` */
 import { readRestoreTime } from "../../../admin/backup/restore-time.ts";
-import { verifyBackup } from "../../../admin/backup-file/open.ts";
-import { saveBackup } from "../../../admin/backup-file/save.ts";
+import { verifyBackup } from "../../../backup/open.ts";
 import type {
   BackupKeyspace,
   BackupProgress,
   BackupView,
   OnProgress,
-} from "../../../admin/backup-file/types.ts";
+} from "../../../backup/types.ts";
+import { saveBackup } from "../../../backup/writing/save.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
 import { bytes, count, pluralize } from "../format.ts";
 import { ProgressBar } from "../progress.ts";

@@ -1,9 +1,10 @@
 /** `raft-kv export`: writes a keyspace as JSON Lines. */
-import { selectKeyspaces, toBackupError } from "../../../admin/backup-file/common.ts";
-import type { SourceKeyspace } from "../../../admin/backup-file/ports.ts";
+
 import { STORE_NAME } from "../../../admin/import-export/destination.ts";
 import { type ExportSink, exportKeyspace } from "../../../admin/import-export/export.ts";
 import { parsePrefix } from "../../../admin/operations/browse.ts";
+import { selectKeyspaces, toBackupError } from "../../../backup/common.ts";
+import type { SourceKeyspace } from "../../../backup/ports.ts";
 import { checkLocalPath } from "../../../base/backup-location.ts";
 import type { KeyPrefix } from "../../../base/codec/key-prefix.ts";
 import { messageOf, RaftKVError } from "../../../base/errors.ts";

@@ -1,6 +1,5 @@
 /** `raft-kv import`: loads JSON Lines or a Redis database into a keyspace. */
 import { open } from "node:fs/promises";
-import { backupFailed } from "../../../admin/backup-file/format.ts";
 import { findDestination, STORE_NAME } from "../../../admin/import-export/destination.ts";
 import {
   type ImportCounts,
@@ -11,6 +10,7 @@ import { JsonLinesSource } from "../../../admin/import-export/json-lines.ts";
 import { RedisSource } from "../../../admin/import-export/redis.ts";
 import { parseRedisUrl, RedisConnection } from "../../../admin/import-export/redis-connection.ts";
 import { databasesWithKeys } from "../../../admin/import-export/redis-server.ts";
+import { backupFailed } from "../../../backup/format.ts";
 import { checkLocalPath } from "../../../base/backup-location.ts";
 import { readVariable } from "../../../base/environment.ts";
 import { type CliCommand, EXIT, type Invocation, UsageError } from "../command.ts";

@@ -1,8 +1,8 @@
 /** `raft-kv restore-points [LOCATION]` */
 
-import { listPoints, type RestorePoint } from "../../../admin/backup-file/points/catalog.ts";
-import { openStorage } from "../../../admin/backup-file/storage/open.ts";
 import type { StatusView } from "../../../admin/types.ts";
+import { listPoints, type RestorePoint } from "../../../backup/points/catalog.ts";
+import { openStorage } from "../../../backup/storage/open.ts";
 import { type CliCommand, EXIT, UsageError } from "../command.ts";
 import type { Connection } from "../connection.ts";
 import { bytes, count, duration, pluralize } from "../format.ts";

@@ -1,19 +1,15 @@
 /** `raft-kv restore DIR` */
 
 import { checkRestoreOptions } from "../../../admin/backup/options.ts";
+import { toJson } from "../../../admin/json.ts";
+import { parsePrefix } from "../../../admin/operations/browse.ts";
 import {
   type RestoreSettings,
   type ReviewPlan,
   restoreBackup,
-} from "../../../admin/backup-file/restore.ts";
-import { describeOmission } from "../../../admin/backup-file/restore-plan.ts";
-import type {
-  RestoredIds,
-  RestoredKeyspace,
-  RestoreView,
-} from "../../../admin/backup-file/types.ts";
-import { toJson } from "../../../admin/json.ts";
-import { parsePrefix } from "../../../admin/operations/browse.ts";
+} from "../../../backup/restoring/restore.ts";
+import { describeOmission } from "../../../backup/restoring/restore-plan.ts";
+import type { RestoredIds, RestoredKeyspace, RestoreView } from "../../../backup/types.ts";
 import { messageOf, RaftKVError } from "../../../base/errors.ts";
 import { type CliCommand, EXIT, type Invocation, UsageError } from "../command.ts";
 import { CallFailed } from "../connection.ts";

@@ -1,7 +1,7 @@
 /** `raft-kv sysdump` */
 import { writeFileSync } from "node:fs";
-import { PRIVATE_FILE } from "../../../admin/backup-file/permissions.ts";
 import type { Json } from "../../../admin/types.ts";
+import { PRIVATE_FILE } from "../../../backup/storage/permissions.ts";
 import { checkLocalPath } from "../../../base/backup-location.ts";
 import { toPrintableJson } from "../../../base/escape.ts";
 import { type CliCommand, EXIT } from "../command.ts";

@@ -1,0 +1,191 @@
+/** Compares a backup with a keyspace's unique indexes (docs/internals/unique-indexes.md). */
+
+import type { KeyIdentity } from "../../base/codec/index.ts";
+import { RaftKVError } from "../../base/errors.ts";
+import { hasNullTerm, TermReader } from "../../base/indexes/terms.ts";
+import { describeKey } from "../../shard/module/describe-key.ts";
+import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
+import type { TargetKeyspace } from "../ports.ts";
+import { DIGESTS_MAX, type Digest, DigestSet, digestOf, partsFor } from "./digest-set.ts";
+import { inSteps, type SavedHolder, tooManyHolders } from "./holder-order.ts";
+import { digestOfKey, type KeyspaceSides, type OnRead } from "./keyspace-sides.ts";
+
+/** The keys with traded terms that a restore keeps in memory, and the size of their entries. */
+const OVERWRITTEN_MAX = 100_000;
+const OVERWRITTEN_BYTES_MAX = 64 * 1024 * 1024;
+
+/** An index's name, a colon, and a value's encoded terms in it. */
+type Term = string;
+
+type Side = "saved" | "current";
+
+/**
+ * Finds the current holders of the terms that the backup gives to other keys. The restore must
+ * delete or overwrite each of them. Returns the saved entries of the overwritten ones, in steps.
+ * Once these are written, the other entries can follow in any order.
+ *
+ * @throws `UNIQUE_VIOLATION` for any other holder, or if two saved keys have the same term.
+ * @throws `INVALID_TERM` for a saved value on which an index cannot be enforced.
+ */
+export async function planHolders(
+  sides: KeyspaceSides,
+  into: TargetKeyspace,
+  onRead: OnRead,
+): Promise<SavedHolder[][]> {
+  if (!into.uniqueIndexes?.length) return [];
+  const check = new UniqueCheck(sides, into);
+  const holders = await check.findHolders(onRead);
+  if (holders.size === 0) return [];
+  const overwritten = await check.readOverwritten(holders);
+  await check.readCurrentTerms(holders, overwritten);
+  return inSteps(into, [...overwritten.values()]);
+}
+
+class UniqueCheck {
+  private readonly sides: KeyspaceSides;
+  private readonly into: TargetKeyspace;
+  private readonly readers: readonly TermReader[];
+
+  constructor(sides: KeyspaceSides, into: TargetKeyspace) {
+    this.sides = sides;
+    this.into = into;
+    this.readers = (into.uniqueIndexes ?? []).map((index) => new TermReader(index));
+  }
+
+  /** Reads both sides once for each part of the saved terms that fits in memory. */
+  async findHolders(onRead: OnRead): Promise<DigestSet> {
+    const { sides, into } = this;
+    const holders = new DigestSet();
+    // Each term takes two digests.
+    const parts = partsFor(2 * this.readers.length * (await sides.savedKeysMax()));
+    for (const [at, isInPart] of parts.entries()) {
+      const report = (half: number): OnRead => {
+        return (keys, done) => onRead(keys, (at + (half + done) / 2) / parts.length);
+      };
+      const saved = await this.readSavedTerms(isInPart, report(0));
+      if (!into.needsCheck || saved.size === 0) continue;
+      for await (const entries of sides.currentEntries(into, report(1))) {
+        for (const entry of entries) {
+          const isOthers = (term: Term) =>
+            saved.has(digestOf(term)) && !saved.has(digestOfClaim(term, entry));
+          if (this.termsOf(entry).some(isOthers)) holders.add(digestOfKey(entry));
+        }
+        if (holders.size > DIGESTS_MAX) throw tooManyHolders(into, `over ${DIGESTS_MAX} keys`);
+      }
+    }
+    return holders;
+  }
+
+  /** The saved entries that overwrite holders. */
+  async readOverwritten(holders: DigestSet): Promise<Map<KeyIdentity, SavedHolder>> {
+    const overwritten = new Map<KeyIdentity, SavedHolder>();
+    if (!this.sides.options.overwrite) return overwritten;
+    let total = 0;
+    for await (const entries of this.sides.savedEntries()) {
+      for (const entry of entries.filter((it) => holders.has(digestOfKey(it)))) {
+        const { identity } = entry;
+        // A view would keep the whole chunk alive.
+        const bytes = new Uint8Array(entry.bytes);
+        overwritten.set(identity, {
+          identity,
+          bytes,
+          savedTerms: this.termsOf(entry),
+          currentTerms: [],
+        });
+        total += bytes.length;
+      }
+      if (overwritten.size > OVERWRITTEN_MAX || total > OVERWRITTEN_BYTES_MAX)
+        throw tooManyHolders(this.into, `over ${OVERWRITTEN_MAX} keys or 64 MiB of values`);
+    }
+    return overwritten;
+  }
+
+  /** Records the current terms of the overwritten holders. Throws if another one would stay. */
+  async readCurrentTerms(
+    holders: DigestSet,
+    overwritten: ReadonlyMap<KeyIdentity, SavedHolder>,
+  ): Promise<void> {
+    for await (const entries of this.sides.currentEntries(this.into)) {
+      for (const entry of entries) {
+        const saved = overwritten.get(entry.identity);
+        if (saved !== undefined) saved.currentTerms = this.termsOf(entry);
+        else if (!this.sides.isDeletable(entry) && holders.has(digestOfKey(entry)))
+          await this.refuseSharedTerm(entry, "current");
+      }
+    }
+  }
+
+  /** The digests of the terms in a part, alone and together with their keys. */
+  private async readSavedTerms(
+    isInPart: (digest: Digest) => boolean,
+    onRead: OnRead,
+  ): Promise<DigestSet> {
+    const saved = new DigestSet();
+    for await (const entries of this.sides.savedEntries(onRead)) {
+      for (const entry of entries) {
+        this.refuseInvalidTerm(entry);
+        for (const term of this.termsOf(entry)) {
+          const digest = digestOf(term);
+          if (!isInPart(digest)) continue;
+          if (!saved.add(digest)) await this.refuseSharedTerm(entry, "saved");
+          saved.add(digestOfClaim(term, entry));
+        }
+      }
+    }
+    return saved;
+  }
+
+  private refuseInvalidTerm({ key, value }: EntryImage): void {
+    for (const reader of this.readers) {
+      const invalid = reader.check(value);
+      if (invalid === null) continue;
+      const [keyspace, index] = [this.into.name, reader.index.name];
+      const message =
+        `the unique index ${index} of keyspace ${keyspace} refuses the backup's key ${describeKey(key)}, because its field ` +
+        `${invalid.field} is ${invalid.problem}. Nothing was restored. Drop the index, or restore under another name`;
+      throw new RaftKVError("INVALID_TERM", message, { keyspace, index, outcome: "not applied" });
+    }
+  }
+
+  private termsOf({ value }: EntryImage): Term[] {
+    return this.readers.flatMap((reader) => {
+      const terms = reader.encode(value);
+      return typeof terms !== "string" || hasNullTerm(terms) ? [] : `${reader.index.name}:${terms}`;
+    });
+  }
+
+  /** Throws if another saved key has one of an entry's terms. A holder may have changed since. */
+  private async refuseSharedTerm(entry: EntryImage, side: Side): Promise<void> {
+    const own = this.termsOf(entry);
+    for await (const entries of this.sides.savedEntries()) {
+      for (const saved of entries.filter(({ identity }) => identity !== entry.identity)) {
+        const term = this.termsOf(saved).find((it) => own.includes(it));
+        if (term !== undefined) throw violation(this.into.name, term, saved, entry, side);
+      }
+    }
+  }
+}
+
+/** It omits the term, since it may be logged. */
+function violation(
+  keyspace: string,
+  term: Term,
+  saved: EntryImage,
+  holder: EntryImage,
+  side: Side,
+): RaftKVError {
+  const [index] = term.split(":", 1);
+  const key = describeKey(holder.key);
+  const [which, remedy] =
+    side === "saved"
+      ? [`the backup's key ${key}`, "Drop the index, or restore under another name"]
+      : [`the key ${key}, which the restore would not change,`, "Change or delete that key first"];
+  const message =
+    `the unique index ${index} of keyspace ${keyspace} refuses the backup's key ${describeKey(saved.key)}, ` +
+    `because ${which} has the same values in the index's fields. Nothing was restored. ${remedy}`;
+  return new RaftKVError("UNIQUE_VIOLATION", message, { keyspace, index, outcome: "not applied" });
+}
+
+function digestOfClaim(term: Term, entry: EntryImage): Digest {
+  return digestOf(` ${digestOfKey(entry).toString("latin1")}${term}`);
+}
