@@ -3,9 +3,11 @@
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
+import type { AdminPorts } from "../../../ts/admin/ports.ts";
 import { openStore, type RestoreOptions } from "../../../ts/index.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { lifecycleOf } from "../node/support/internals.ts";
 import { scratchDirectory } from "../node/support/nodes.ts";
 
 const BRIEFLY = { timeout: 300 };
@@ -122,4 +124,21 @@ test("status tells unfinished restores apart, without their prefixes or location
   expect(problems.join()).not.toContain(directory);
   for (const resume of resumes) await resume();
   expect(await holds()).toEqual([]);
+});
+
+test("the leader refuses a restore whose member has not heard that it was abandoned", async () => {
+  const { store, admin, start } = await openSaved("stale");
+  const resume = await start({ overwrite: true });
+  const ports = lifecycleOf(cluster.nodes[0]!).adminPorts();
+  const stale = ports.directory();
+  await admin.abandonRestore();
+  await store.set("secret/0", 2);
+  const shared: AdminPorts = Object.getPrototypeOf(ports);
+  const lag = vi.spyOn(shared, "directory").mockReturnValue(stale);
+  const sent = vi.spyOn(shared, "shardCommand");
+  const stopped = expectStopped(resume);
+  await expect.poll(() => sent.mock.settledResults[0]?.type).toBe("fulfilled");
+  lag.mockRestore();
+  await stopped;
+  expect(await store.get("secret/0")).toBe(2);
 });

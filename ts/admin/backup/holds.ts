@@ -89,7 +89,7 @@ export async function releaseKeyspaces(
 }
 
 /** Refuses the write of a restore that was superseded or abandoned. @throws `BACKUP_FAILED` */
-export async function checkOwner(ports: AdminPorts, { name, owner }: Registration): Promise<void> {
+async function checkOwner(ports: AdminPorts, { name, owner }: Registration): Promise<void> {
   if (owner === undefined) return;
   const isOwner = () => {
     const { keyspaces } = ports.directory();
@@ -103,6 +103,29 @@ export async function checkOwner(ports: AdminPorts, { name, owner }: Registratio
   await ports.directoryCommand(emptyReport(Date.now()));
   findRegistered(ports, { name }, "restore");
   if (!isOwner()) throw superseded(name);
+}
+
+/** Like `checkOwner`, for a write that no leader checks. A member that was frozen may be far behind. */
+export async function confirmOwner(ports: AdminPorts, keyspace: Registration): Promise<void> {
+  if (keyspace.owner !== undefined) await ports.directoryCommand(emptyReport(Date.now()));
+  await checkOwner(ports, keyspace);
+}
+
+/** Checks a restore's claim, and returns its token if the shards' leaders can check that too. */
+export async function tokenForLeader(
+  ports: AdminPorts,
+  keyspace: Registration,
+): Promise<{ owner?: string }> {
+  const { name, owner } = keyspace;
+  const blocks = ports.directory().keyspaces.get(name)?.settings.hold?.blocks;
+  if (owner !== undefined && blocks?.some((it) => it.owner === owner)) return { owner };
+  await confirmOwner(ports, keyspace);
+  return {};
+}
+
+/** Ends a keyspace's hold, whoever has claims in it. */
+export function endHold(ports: AdminPorts, keyspace: Registration): Promise<void> {
+  return changeHolds(ports, [keyspace], () => null);
 }
 
 function superseded(keyspace: string): RaftKVError {
@@ -123,7 +146,9 @@ function without(
 
 function holdOf(claims: readonly RestoreClaim[], since: number): RestoreHold | null {
   if (claims.length === 0) return null;
-  const blocks = claims.filter((it) => it.overwrites).map((it) => it.keys);
+  const blocks = claims
+    .filter((it) => it.overwrites)
+    .map(({ keys, owner }) => ({ ...keys, owner }));
   return { by: "restore", since, claims, ...(blocks.length > 0 && { blocks }) };
 }
 

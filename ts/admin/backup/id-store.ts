@@ -16,7 +16,7 @@ import type { CommandId } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
-import { checkOwner } from "./holds.ts";
+import { confirmOwner } from "./holds.ts";
 import { historyOf, leaderOf } from "./leaders.ts";
 
 /** Follows splits, merges and failovers, for a bounded time per call. */
@@ -75,7 +75,7 @@ export class ClusterIdStore implements IdStore {
       const write = async (shard: DirectoryShard) => {
         const own = hashed.filter(({ hash }) => contains(shard, hash)).map(({ id }) => id);
         if (own.length === 0) return;
-        await checkOwner(ports, keyspace);
+        await confirmOwner(ports, keyspace);
         const owned = await ports.shardIds.write(await this.leaderOf(shard), shard.group, own);
         hashed = hashed.filter(({ hash }) => !contains(shard, hash) || !contains(owned, hash));
         left = hashed.map(({ id }) => id);

@@ -43,9 +43,11 @@ import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from 
 import {
   changeEach,
   checkMembers,
-  checkOwner,
+  confirmOwner,
+  endHold,
   holdKeyspaces,
   releaseKeyspaces,
+  tokenForLeader,
   untilUnblocked,
 } from "./holds.ts";
 import { ClusterSource } from "./source.ts";
@@ -204,7 +206,7 @@ export class ClusterTarget implements RestoreTarget {
   async swap(keyspace: Registration, entries: Uint8Array): Promise<void> {
     const { name, number } = findRegistered(this.ports, keyspace, "restore");
     const keyed = this.hashEntries(keyspace, entries, undefined);
-    await checkOwner(this.ports, keyspace);
+    await confirmOwner(this.ports, keyspace);
     await this.ports.commitEntries({ name, number }, keyed, this.signal);
   }
 
@@ -237,7 +239,7 @@ export class ClusterTarget implements RestoreTarget {
     const held = [...ports.directory().keyspaces.values()].filter(({ settings }) => settings.hold);
     await changeEach(ports, held, async ({ name, number }) => {
       await this.mark({ name, number }, "finish");
-      await ports.directoryCommand({ type: "setKeyspaceOptions", name, options: { hold: null } });
+      await endHold(ports, { name, number });
     });
     await syncFleet(ports);
     const groups = heldGroups(ports.fleet());
@@ -312,16 +314,16 @@ export class ClusterTarget implements RestoreTarget {
   ): Promise<PlacedReply> {
     const { ports } = this;
     const { length } = entries;
-    await checkOwner(ports, keyspace);
     if (length <= PLACED_ENTRY_BYTES_MAX) {
+      const token = await tokenForLeader(ports, keyspace);
       const command = { ...shardCommand.place(new Uint8Array(entries), rule.overwrite), ...rule };
-      return (await ports.shardCommand(group, command)) as PlacedReply;
+      return (await ports.shardCommand(group, { ...command, ...token })) as PlacedReply;
     }
     const leader = await ports.leader(group);
     if (leader === 0) return NOTHING_PLACED;
     const place = async (id: string) => {
-      await checkOwner(ports, keyspace);
-      return ports.shardCommand(group, { type: "placeSpooled", id, length, ...rule });
+      const token = await tokenForLeader(ports, keyspace);
+      return ports.shardCommand(group, { type: "placeSpooled", id, length, ...rule, ...token });
     };
     return (await ports.spool.withUpload(leader, entries, place)) as PlacedReply;
   }

@@ -72,10 +72,10 @@ export class BulkOperations {
 
   /** Takes backup entries from the spool. If they went to another leader, the caller resends them. */
   addSpooled(call: Call, command: Extract<ShardCommand, { type: "placeSpooled" }>): void {
-    const { id, overwrite, keepExisting, exact } = command;
+    const { id, overwrite, keepExisting, exact, owner } = command;
     const entries = this.context.spool.find(id);
     if (entries === undefined) this.context.settled(call, resultOf(NOTHING_PLACED));
-    else this.add(call, { type: "place", entries, overwrite, keepExisting, exact });
+    else this.add(call, { type: "place", entries, overwrite, keepExisting, exact, owner });
   }
 
   /** Runs the next operation if possible, or releases the blocked work. */
@@ -123,7 +123,14 @@ export class BulkOperations {
       return false;
     }
     if (isAnswered(this.context, call, null)) return true;
-    if (command.type === "place") return place(this.context, call, command);
+    if (command.type === "place") {
+      const { owner } = command;
+      if (owner === undefined || this.context.blocked().some((it) => it.owner === owner))
+        return place(this.context, call, command);
+      // Either directory replica may be behind. The sender checks its claim, and tries again.
+      this.context.settled(call, resultOf(NOTHING_PLACED));
+      return true;
+    }
     if (
       blocksSelection(this.context.blocked(), command.type === "clear" ? command : command.bounds)
     ) {
