@@ -117,8 +117,10 @@ export async function tokenForLeader(
   keyspace: Registration,
 ): Promise<{ owner?: string }> {
   const { name, owner } = keyspace;
+  // A cluster with only consensus groups has no directory.
+  if (owner === undefined) return {};
   const blocks = ports.directory().keyspaces.get(name)?.settings.hold?.blocks;
-  if (owner !== undefined && blocks?.some((it) => it.owner === owner)) return { owner };
+  if (blocks?.some((it) => it.owner === owner)) return { owner };
   await confirmOwner(ports, keyspace);
   return {};
 }
