@@ -138,7 +138,7 @@ export interface AdminPorts {
   completeIndexes(keyspace: string): Promise<void>;
   /** Writes backup entries in one transaction. @throws `UNIQUE_VIOLATION` */
   commitEntries(
-    keyspace: { readonly name: string; readonly number: number },
+    keyspace: { readonly name: string; readonly number: number; readonly owner?: string },
     entries: readonly { readonly key: Key; readonly bytes: Uint8Array }[],
     signal: AbortSignal | undefined,
   ): Promise<void>;

@@ -142,3 +142,23 @@ test("the leader refuses a restore whose member has not heard that it was abando
   await stopped;
   expect(await store.get("secret/0")).toBe(2);
 });
+
+test("the leader refuses a former restore's exchange of unique terms", async () => {
+  const { kv, fleet } = cluster.nodes[0]!;
+  const indexes = { seat: { fields: ["seat"], unique: true } } as const;
+  const store = await openStore<{ seat: number }>({ kv, name: "seats", indexes });
+  const seat = (ada: number, bob: number) =>
+    store.atomic().set("ada", { seat: ada }).set("bob", { seat: bob }).commit();
+  await seat(1, 2);
+  const directory = join(scratchDirectory(), "backup");
+  await fleet.admin.backup(directory, { keyspaces: ["seats"] });
+  await seat(2, 1);
+  const ports = lifecycleOf(cluster.nodes[0]!).adminPorts();
+  const sent = vi.spyOn(Object.getPrototypeOf(ports) as AdminPorts, "commitEntries");
+  await fleet.admin.restore(directory, { keyspaces: ["seats"], overwrite: true });
+  expect(await store.get("ada")).toEqual({ seat: 1 });
+  await seat(3, 4);
+  const [keyspace, entries] = sent.mock.calls[0]!;
+  await expect(ports.commitEntries(keyspace, entries, AbortSignal.timeout(300))).rejects.toThrow();
+  expect(await store.get("ada")).toEqual({ seat: 3 });
+});

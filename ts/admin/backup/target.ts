@@ -43,7 +43,6 @@ import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from 
 import {
   changeEach,
   checkMembers,
-  confirmOwner,
   endHold,
   holdKeyspaces,
   releaseKeyspaces,
@@ -206,8 +205,8 @@ export class ClusterTarget implements RestoreTarget {
   async swap(keyspace: Registration, entries: Uint8Array): Promise<void> {
     const { name, number } = findRegistered(this.ports, keyspace, "restore");
     const keyed = this.hashEntries(keyspace, entries, undefined);
-    await confirmOwner(this.ports, keyspace);
-    await this.ports.commitEntries({ name, number }, keyed, this.signal);
+    const token = await tokenForLeader(this.ports, keyspace);
+    await this.ports.commitEntries({ name, number, ...token }, keyed, this.signal);
   }
 
   async hold(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void> {

@@ -15,14 +15,14 @@ export interface KeyedEntry {
 /** Retries until its time limit. Transactions must be enabled. */
 export async function commitEntries(
   coordinator: Coordinator,
-  keyspace: Pick<PlannedKeyspace, "name" | "number">,
+  { owner, ...keyspace }: Pick<PlannedKeyspace, "name" | "number"> & { readonly owner?: string },
   entries: readonly KeyedEntry[],
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const plan = new Plan();
   const planned = { ...keyspace, rank: 0 };
   for (const { key, bytes } of entries)
-    plan.key(coordinator.engine, planned, key).operations.push([true, bytes, true]);
+    plan.key(coordinator.engine, planned, key).operations.push([true, bytes, true, owner]);
   plan.checkSize();
   const limit = new TimeLimit(coordinator.client.clock, BACKUP_OWNER_WAIT_MS, signal);
   const history = new AttemptHistory(limit);

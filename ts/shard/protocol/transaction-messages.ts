@@ -23,9 +23,15 @@ export type Participant = readonly [keyspace: number, hash: number, position: nu
 
 /**
  * A command or query with its encoded argument. With `isRestore`, the argument is a backup entry
- * that replaces the key. Only members may send that.
+ * that replaces the key. Only members may send that. With `owner`, it waits unless the restore with
+ * that token blocks the key.
  */
-export type Operation = readonly [isCommand: boolean, argument: Uint8Array, isRestore?: true];
+export type Operation = readonly [
+  isCommand: boolean,
+  argument: Uint8Array,
+  isRestore?: true,
+  owner?: string | undefined,
+];
 
 /**
  * One key of a request. `draft` holds the base version and the uncommitted changes from an earlier

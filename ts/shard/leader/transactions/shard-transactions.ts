@@ -395,11 +395,13 @@ export class ShardTransactions {
     return keys;
   }
 
-  /** Reads count too, since their results may be written elsewhere. The restore's own writes pass. */
+  /** Reads count too, since their results may be written elsewhere. A restore's writes pass while it owns its keys. */
   private meetsRestore({ type, keys }: KeyedRequest): boolean {
     const { blocked } = this.context.shard;
-    if (blocked === undefined || type === "reserve") return false;
-    return keys.some(([key, [first]]) => first?.[2] !== true && blocksKey(blocked, key));
+    if (type === "reserve") return false;
+    const [, , isRestore, owner] = keys[0]?.[1][0] ?? [];
+    if (isRestore) return owner !== undefined && !blocked?.some((it) => it.owner === owner);
+    return blocked !== undefined && keys.some(([key]) => blocksKey(blocked, key));
   }
 
   /** Stuck intents and records must not block the transactions that stay within this shard. */
