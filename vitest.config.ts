@@ -35,6 +35,7 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
     test: {
       // A native addon is loaded per process: forks, never worker threads.
       pool: "forks",
+      maxWorkers: PROCESSES_MAX,
       testTimeout: HANGS_AFTER_MS,
       hookTimeout: HANGS_AFTER_MS,
       setupFiles: [
@@ -52,7 +53,6 @@ function project(test: TestProjectInlineConfiguration["test"]): TestProjectInlin
 
 export default defineConfig({
   test: {
-    maxWorkers: PROCESSES_MAX,
     sequence: { sequencer: SharedLast },
     projects: [
       project({ name: "alone", include: ["test/**/*.test.ts"], exclude: [...pure, ...SKIPPED] }),
