@@ -264,11 +264,11 @@ it.each([{ prefix: ["a"] }, {}])(
     beforeEachStep(async (step) => {
       if (step === 0) {
         lost.mockImplementation(function (this: Leadership, ...entry) {
-          const { context, isBlocking } = this as unknown as {
+          const { context, bulk } = this as unknown as {
             context: { shard: { range: { start: number } } };
-            isBlocking: boolean;
+            bulk: { isBlocking: boolean };
           };
-          if (failover !== undefined || !isBlocking || context.shard.range.start !== 0)
+          if (failover !== undefined || !bulk.isBlocking || context.shard.range.start !== 0)
             return applied.apply(this, entry);
           failover = cluster
             .kill(leader)
