@@ -65,6 +65,8 @@ export interface ClusterDescription {
   /** Its keyspaces, and then its consensus groups; see `group-names.ts`. */
   readonly keyspaces: readonly SourceKeyspace[];
   readonly omitted?: readonly Omission[];
+  /** It has begun a history of restore points, at whichever destination. */
+  readonly writesPoints?: true;
   /** Tells a CLI that no member runs 0.4.0. That of 0.5.0 saves idempotency keys only then. */
   readonly servesIds?: true;
   /** Makes the CLI of 0.5.0 take a snapshot. */

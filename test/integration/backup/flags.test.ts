@@ -434,6 +434,25 @@ it("asks what exact means for a newer keyspace, and for one that the backup lack
   ).rejects.toMatchObject(refused("lacks refunds", "NO_SUCH_KEYSPACE"));
 });
 
+it("lets a rebuilt cluster try the points of its namesake, until it has its own", async () => {
+  const storage = newStorage();
+  const lost = await openNode({});
+  await (await openStore({ kv: lost.kv })).set("saved", 1);
+  const { location } = await addPoint(lost, storage);
+  const rebuilt = await openNode({});
+  const store = await openStore({ kv: rebuilt.kv });
+  await store.set("newer", 1);
+  await rebuilt.fleet.admin.restore(storage.location, { exact: true });
+  expect(await collect(store.keys())).toEqual(["saved"]);
+
+  const writer = await openNode({ backup: { to: newStorage().location, every: "1s" } });
+  await (await openStore({ kv: writer.kv })).set("own", 1);
+  const latest = async () => (await writer.fleet.admin.status()).restorePoints?.last;
+  await expect.poll(latest).toBeTruthy();
+  const restoring = writer.fleet.admin.restore(storage.location, { exact: true });
+  await expect(restoring).rejects.toMatchObject(refused(location));
+});
+
 it("takes another cluster's point over its own data only from that cluster's folder", async () => {
   const storage = newStorage();
   const start = async (clusterName: string) => {

@@ -65,13 +65,14 @@ export class ClusterSource implements BackupSource {
     const own =
       ports.fleet().groups.get(DIRECTORY_NAME) === undefined ? [] : await this.describeKeyspaces();
     const { groups, omitted } = describeGroups(ports);
-    const { clusterId } = ports.fleet();
+    const { clusterId, restorePoints } = ports.fleet();
     return {
       clusterName: ports.clusterName,
       clusterId,
       keyspaces: [...own, ...groups],
       needsCut: true,
       ...(omitted.length > 0 && { omitted }),
+      ...(restorePoints && { writesPoints: true }),
       servesIds: true,
     };
   }

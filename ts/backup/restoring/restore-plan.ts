@@ -189,15 +189,16 @@ function select(view: BackupView, options: RestoreOptions): readonly BackupKeysp
 
 /**
  * A destination may be shared, so the only series in it need not be meant for a cluster that has
- * data. A namesake may add keys: it is a rebuilt cluster whose application has started.
+ * data. A namesake may add keys: it is a rebuilt cluster whose application has started. It may
+ * also overwrite them, unless it has points of its own, which the operator may mean.
  */
 function checkCluster(
   { view, location, series }: OpenedBackup,
-  { clusterId, clusterName }: ClusterDescription,
+  { clusterId, clusterName, writesPoints }: ClusterDescription,
   { overwrite }: RestoreOptions,
 ): void {
   if (series === undefined || view.clusterId === clusterId) return;
-  if (!overwrite && view.clusterName === clusterName) return;
+  if (view.clusterName === clusterName && !(overwrite && writesPoints)) return;
   throw refusal(
     `${location} has no restore point of this cluster, ${clusterName} (${clusterId}), which has data. To restore one of the cluster ${view.clusterName} (${view.clusterId}) into it, use the location ${series}`,
   );
