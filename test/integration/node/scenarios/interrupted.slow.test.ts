@@ -67,7 +67,13 @@ it("a signal ends a backup and a restore that wait for a shard", async () => {
   await expectCode(() => fleet.admin.restore(join(folder, "first"), options), "ABORTED");
   // Nothing was written, so the keyspace is not left blocked.
   expect(await fleet.admin.abandonRestore()).toEqual([]);
-  using _ = vi.spyOn(ClusterTarget.prototype, "hold").mockResolvedValue();
+  // The next restores block no keys, so that they get past the hold.
+  const { hold } = ClusterTarget.prototype;
+  using holding = vi.spyOn(ClusterTarget.prototype, "hold");
+  holding.mockImplementation(function (this: ClusterTarget, keyspaces, by) {
+    const unblocked = keyspaces.map((it) => ({ ...it, blocks: undefined }));
+    return hold.call(this, unblocked, by);
+  });
   const early = new AbortController();
   const planning = fleet.admin.restore(join(folder, "first"), {
     signal: early.signal,
