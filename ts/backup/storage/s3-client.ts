@@ -1,6 +1,5 @@
 /** Loads and configures the AWS SDK, an optional peer dependency. */
-import http from "node:http";
-import https from "node:https";
+import type { Agent } from "node:https";
 import type { S3Client, S3ServiceException } from "@aws-sdk/client-s3";
 import { RaftKVError } from "../../base/errors.ts";
 import { backupFailed } from "../format.ts";
@@ -40,8 +39,9 @@ export async function connectS3(): Promise<S3Connection> {
   let region: string | Promise<string> | undefined =
     process.env.AWS_REGION || process.env.AWS_DEFAULT_REGION;
   // The SDK's own agents ignore the proxy that Node.js has given to the global ones.
-  const [httpAgent, httpsAgent] = [http, https].map(({ globalAgent }) => ({
-    proxyEnv: (globalAgent as https.Agent).options?.proxyEnv,
+  const modules = [process.getBuiltinModule("node:http"), process.getBuiltinModule("node:https")];
+  const [httpAgent, httpsAgent] = modules.map(({ globalAgent }) => ({
+    proxyEnv: (globalAgent as Agent).options?.proxyEnv,
   }));
   const timeouts = { connectionTimeout: SILENCE_MS_MAX, socketTimeout: SILENCE_MS_MAX };
   const client = new sdk.S3Client({
