@@ -37,6 +37,9 @@ export function toBackupError(signal: AbortSignal | undefined, error: unknown): 
   return backupFailed("the backup operation failed", error);
 }
 
+/** Why a restore stops that no longer owns its keys. */
+export const SUPERSEDED = "it was abandoned or a later restore took over its keys";
+
 /** How to continue after an interrupted restore without the rest of its data. */
 export const ABANDON_ADVICE =
   "continue with the data that is there: `npx raft-kv abandon-restore` or admin.abandonRestore()";

@@ -57,7 +57,7 @@ async function openSaved(name: string) {
 
 async function expectStopped(resume: () => Promise<unknown>): Promise<void> {
   const { message } = await expectCode(resume, "BACKUP_FAILED");
-  expect(message).toContain("abandoned or a later restore took over");
+  expect(message).toMatch(/abandoned or a later restore took over its keys$/);
 }
 
 test("a superseded restore writes nothing, and leaves the later one's keys blocked", async () => {

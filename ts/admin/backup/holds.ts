@@ -1,5 +1,6 @@
 /** Sets and ends the holds of restores and imports, and keeps backups out of their scope. */
 
+import { SUPERSEDED } from "../../backup/common.ts";
 import { isSavedGroup } from "../../backup/group-names.ts";
 import type {
   HeldKeyspace,
@@ -131,7 +132,7 @@ export function endHold(ports: AdminPorts, keyspace: Registration): Promise<void
 }
 
 function superseded(keyspace: string): RaftKVError {
-  const message = `the restore stopped at keyspace ${keyspace}, because it was abandoned or a later restore took over its keys`;
+  const message = `the restore stopped at keyspace ${keyspace}, because ${SUPERSEDED}`;
   // Repeating the write cannot succeed, and repeating the restore would stop the later one.
   return new RaftKVError("BACKUP_FAILED", message, { keyspace, action: "fix" });
 }

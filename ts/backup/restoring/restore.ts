@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { scopeOf } from "../../shard/protocol/restore-scope.ts";
-import { ABANDON_ADVICE, toBackupError } from "../common.ts";
+import { ABANDON_ADVICE, SUPERSEDED, toBackupError } from "../common.ts";
 import { isSavedGroup } from "../group-names.ts";
 import { withBackup } from "../open.ts";
 import type { HeldKeyspace, RestoreTarget, TargetKeyspace } from "../ports.ts";
@@ -220,7 +220,8 @@ class Restore {
 
 function stillHeld(error: RaftKVError): RaftKVError {
   const { code, keyspace, index, action } = error;
-  const message = `${error.message.replace(/\.$/, "")}. ${STILL_HELD}`;
+  const isHeld = !error.message.includes(SUPERSEDED);
+  const message = isHeld ? `${error.message.replace(/\.$/, "")}. ${STILL_HELD}` : error.message;
   // Even if this chunk was not applied, others may have been.
   const details = { cause: error, keyspace, index, action, outcome: "unknown" } as const;
   return new RaftKVError(code, message, details);
