@@ -2,6 +2,7 @@
 import { expect, it, vi } from "vitest";
 import { Queries } from "../../../ts/calls/read/queries.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
+import type { KeyspaceResolver } from "../../../ts/node/api/keyspace-resolver.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import type { QueueStore } from "../../../ts/parts/queue/store.ts";
 import { newClient, startMembers } from "../clients/members.ts";
@@ -23,7 +24,7 @@ it("runs a job on a client after the leader's event loop has hung", async () => 
     return waits.mock.calls.length === before;
   });
   const { group } = coreOf(nodes[0]!).engine.hashKey(
-    (store.keyspace as unknown as { find(): { number: number } }).find().number,
+    (store.keyspace as unknown as { resolver: KeyspaceResolver }).resolver.find().number,
     new Uint8Array(1),
   )!;
   const leaderOf = () => nodes.findIndex((node) => coreOf(node).host.replica(group!)?.leading);
