@@ -1,4 +1,5 @@
 /** Result types of `RaftFleet.admin`. All are JSON-serializable. */
+import type { IndexField } from "../base/indexes/fields.ts";
 
 /** Any JSON value. */
 export type Json =
@@ -501,7 +502,7 @@ export interface RecoverOptions {
 export interface IndexView {
   readonly keyspace: string;
   readonly name: string;
-  readonly fields: readonly string[];
+  readonly fields: readonly IndexField[];
   readonly unique: boolean;
   /** The share of the keys that is indexed, from 0 to 1; `null` while a shard has no leader. */
   readonly progress: number | null;

@@ -25,6 +25,7 @@ export type {
   IndexDeclarations,
   IndexDefinition,
 } from "../base/indexes/definition.ts";
+export type { IndexField } from "../base/indexes/fields.ts";
 export type { Term } from "../base/indexes/terms.ts";
 export {
   SplitMergePolicy,

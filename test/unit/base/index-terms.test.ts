@@ -47,14 +47,14 @@ function entriesInReplica(content: Content): string[] {
 function entriesInHost(value: unknown): string[] {
   return indexes.map((index) => {
     const reader = new TermReader(index);
-    const terms = reader.encode(value);
+    const terms = reader.entriesOf(value);
     expect(reader.check(value)).toEqual(
       terms instanceof InvalidTerm ? terms : reader.findObstacle(value),
     );
     // The status adds up both kinds of omitted keys.
-    if (terms !== undefined) expect(reader.findObstacle(value)).toBeNull();
-    if (terms === undefined) return "";
-    return (terms instanceof InvalidTerm ? "\xfe" : terms) + orderedKey(KEY);
+    if (!(terms instanceof InvalidTerm) && terms.length === 0) return "";
+    expect(reader.findObstacle(value)).toBeNull();
+    return (terms instanceof InvalidTerm ? "\xfe" : terms[0]) + orderedKey(KEY);
   });
 }
 

@@ -2,7 +2,7 @@
 
 import type { KeyIdentity } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { hasNullTerm, TermReader } from "../../base/indexes/terms.ts";
+import { TermReader } from "../../base/indexes/terms.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
 import type { TargetKeyspace } from "../ports.ts";
@@ -148,10 +148,9 @@ class UniqueCheck {
   }
 
   private termsOf({ value }: EntryImage): Term[] {
-    return this.readers.flatMap((reader) => {
-      const terms = reader.encode(value);
-      return typeof terms !== "string" || hasNullTerm(terms) ? [] : `${reader.index.name}:${terms}`;
-    });
+    return this.readers.flatMap((reader) =>
+      reader.uniqueEntriesOf(value).map((terms) => `${reader.index.name}:${terms}`),
+    );
   }
 
   /** Throws if another saved key has one of an entry's terms. A holder may have changed since. */

@@ -1,4 +1,5 @@
 /** Definitions of declared indexes, as applications write them and as the directory stores them. */
+
 import {
   checkNames,
   describeInput,
@@ -7,6 +8,7 @@ import {
   optionError,
   validateInput,
 } from "../validation.ts";
+import { describeField, type IndexField } from "./fields.ts";
 
 /** Declared indexes per keyspace. */
 export const INDEXES_MAX = 16;
@@ -22,11 +24,8 @@ export const INVALID_KEYS_MAX = 10;
 const FIELD_LENGTH_MAX = 255;
 const INDEX_NAME = /^[A-Za-z_][\w-]{0,63}$/;
 
-/**
- * Declares an index: its fields in sort order, alone or with options. A field is the name of a
- * property of the value, or a path such as `"address.city"`.
- */
-export type IndexDeclaration<Field extends string = string> =
+/** Declares an index: its fields in sort order, alone or with options. */
+export type IndexDeclaration<Field extends IndexField = IndexField> =
   | readonly Field[]
   | {
       readonly fields: readonly Field[];
@@ -35,14 +34,14 @@ export type IndexDeclaration<Field extends string = string> =
     };
 
 /** Declares indexes by name. */
-export type IndexDeclarations<Field extends string = string> = Readonly<
+export type IndexDeclarations<Field extends IndexField = IndexField> = Readonly<
   Record<string, IndexDeclaration<Field>>
 >;
 
 /** A validated declaration. Field names are stored and transmitted. */
 export interface IndexDefinition {
   readonly name: string;
-  readonly fields: readonly string[];
+  readonly fields: readonly IndexField[];
   readonly unique: boolean;
 }
 
@@ -114,7 +113,7 @@ export function checkIndexName(name: unknown): asserts name is string {
  * backup of 0.5.0 can have such an index. @throws `INVALID_OPTION`
  */
 export function checkNoBrackets({ name, fields }: IndexDefinition): void {
-  const field = fields.find((it) => /\[[\d*]*\]/.test(it));
+  const field = fields.map(describeField).find((it) => /\[[\d*]*\]/.test(it));
   if (field === undefined) return;
   const allowed =
     "a path without brackets, because it cannot enter an array. Give each item a key of its own";

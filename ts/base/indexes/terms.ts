@@ -4,10 +4,13 @@
  * Replicas do the same on encoded values (`crates/state/src/table/ordered/terms.rs`), and the two
  * must agree on every value. `docs/internals/formats.md` has the layout.
  */
+
 import { KEY_NESTING_MAX } from "../codec/key.ts";
 import { kindOf, objectKind } from "../codec/kind.ts";
 import { bytesIn } from "../codec/views.ts";
 import type { IndexDefinition } from "./definition.ts";
+import { ELEMENTS_MAX, elementsAt, propertyOf } from "./elements.ts";
+import { describeField, pathOf, positionOfEach } from "./fields.ts";
 
 /** The encoded size of one term. A string takes its length in UTF-8, plus two. */
 export const TERM_BYTES_MAX = 2_050;
@@ -38,7 +41,10 @@ export const TERMS_ALLOWED: string =
 
 /** Says where a path can lead, for error messages. */
 export const PATHS_ALLOWED: string =
-  "A path leads through plain objects only, so give each item of a collection a key of its own";
+  "A path leads through plain objects, and in an { each } field also through arrays and Sets of them";
+
+/** Says how many elements a key can have, for error messages. */
+export const ELEMENTS_ALLOWED: string = `A key has at most ${ELEMENTS_MAX} elements in an index, so spread more over several keys`;
 
 const TOO_LARGE = new InvalidTerm("too large");
 const FIRST = { bytes: "\x01", text: "\x02", number: "\x05", array: "\x08", date: "\x09" } as const;
@@ -53,51 +59,69 @@ export class TermReader {
   readonly index: IndexDefinition;
   /** Whether a value can have an obstacle. */
   readonly hasPaths: boolean;
+  /** The paths of the fields that have a single term. */
   private readonly paths: readonly (readonly string[])[];
+  /** The `{ each }` field and its position, if there is one. */
+  private readonly each: { readonly at: number; readonly path: readonly string[] } | null;
 
   constructor(index: IndexDefinition) {
+    const [paths, at] = [index.fields.map(pathOf), positionOfEach(index)];
     this.index = index;
-    this.paths = index.fields.map((field) => field.split("."));
+    this.paths = paths.filter((_, other) => other !== at);
+    this.each = at < 0 ? null : { at, path: paths[at] as string[] };
     this.hasPaths = hasPaths(index);
   }
 
-  /** The value's fields, unchecked, or `undefined` if it lacks one and so is not in the index. */
-  fieldsOf(value: unknown): unknown[] | undefined {
-    const fields = this.paths.map((path) => fieldAt(value, path));
-    return fields.includes(undefined) ? undefined : fields;
-  }
-
   /**
-   * The value's encoded terms as a Latin-1 string, so that `<` and `===` compare them. Returns
-   * `undefined` if the value is not in the index.
+   * The encoded terms of each entry that a value has in the index, distinct and in ascending order.
+   * They are Latin-1 strings, so that `<` and `===` compare them.
    */
-  encode(value: unknown): string | undefined | InvalidTerm {
-    const fields = this.fieldsOf(value);
-    if (fields === undefined) return undefined;
-    let terms = "";
-    for (const [at, field] of fields.entries()) {
-      const term = encodeTerm(field);
-      if (term instanceof InvalidTerm) return new InvalidTerm(term.problem, this.index.fields[at]);
-      terms += term;
+  entriesOf(value: unknown): readonly string[] | InvalidTerm {
+    const { each } = this;
+    const fields = this.paths.map((path) => fieldAt(value, path));
+    if (fields.includes(undefined)) return [];
+    if (each === null) {
+      const terms = this.encode(fields);
+      return terms instanceof InvalidTerm ? terms : [terms];
     }
-    return terms;
+    const elements = elementsOf(value, each.path);
+    if (elements instanceof InvalidTerm) return elements;
+    const entries = new Set<string>();
+    for (const element of elements) {
+      const terms = this.encode(fields.toSpliced(each.at, 0, element));
+      if (terms instanceof InvalidTerm) return terms;
+      entries.add(terms);
+    }
+    return [...entries].sort();
   }
 
-  /** An obstacle, what `encode` would reject, or `null`. Encodes nothing for the common types of terms. */
+  /** The entries that no other key may share in a unique index. An invalid value has none. */
+  uniqueEntriesOf(value: unknown): string[] {
+    const entries = this.entriesOf(value);
+    return entries instanceof InvalidTerm ? [] : entries.filter((terms) => !hasNullTerm(terms));
+  }
+
+  /** An obstacle, what `entriesOf` would reject, or `null`. Encodes nothing for the common types of terms. */
   check(value: unknown): InvalidTerm | null {
+    let isValid = true;
     for (const path of this.paths) {
       const field = fieldAt(value, path);
       if (field === undefined) return this.findObstacle(value);
-      if (isSurelyValid(field)) continue;
-      const terms = this.encode(value);
-      return terms instanceof InvalidTerm ? terms : this.findObstacle(value);
+      isValid &&= isSurelyValid(field);
     }
-    return null;
+    if (isValid && this.each !== null) {
+      const elements = elementsOf(value, this.each.path);
+      isValid = Array.isArray(elements) && elements.every(isSurelyValid);
+    }
+    if (isValid) return null;
+    const entries = this.entriesOf(value);
+    return entries instanceof InvalidTerm ? entries : null;
   }
 
   /**
    * Finds an *obstacle*: an array, a Map or another object that a path cannot enter, and without
-   * which the value might be in the index. Replicas and `encode` take such a field for missing.
+   * which the value might be in the index. Replicas and `entriesOf` take such a field for missing.
+   * On the path of an `{ each }` field, they take it for an invalid term instead.
    */
   findObstacle(value: unknown): InvalidTerm | null {
     if (!this.hasPaths) return null;
@@ -108,13 +132,38 @@ export class TermReader {
       if (obstacle === null) return null;
       found ??= obstacle;
     }
-    return found;
+    if (found === null || this.each === null) return found;
+    const elements = elementsOf(value, this.each.path);
+    return Array.isArray(elements) && elements.length === 0 ? null : found;
+  }
+
+  private encode(fields: readonly unknown[]): string | InvalidTerm {
+    let terms = "";
+    for (const [at, field] of this.index.fields.entries()) {
+      const term = encodeTerm(fields[at]);
+      if (term instanceof InvalidTerm) return new InvalidTerm(term.problem, describeField(field));
+      terms += term;
+    }
+    return terms;
   }
 }
 
-/** Whether one of an index's fields is a path into a nested object. */
+function elementsOf(value: unknown, path: readonly string[]): unknown[] | InvalidTerm {
+  const found = elementsAt(value, path);
+  if (Array.isArray(found)) return found;
+  const field = describeField({ each: path.join(".") });
+  return found.type === "tooMany"
+    ? new InvalidTerm("too long", field, ELEMENTS_ALLOWED)
+    : new InvalidTerm(
+        `inside ${found.within}, which is or has ${found.kind}`,
+        field,
+        PATHS_ALLOWED,
+      );
+}
+
+/** Whether one of an index's fields, other than an `{ each }`, is a path into a nested object. */
 export function hasPaths({ fields }: IndexDefinition): boolean {
-  return fields.some((field) => field.includes("."));
+  return fields.some((field) => typeof field === "string" && field.includes("."));
 }
 
 /** The value itself is no obstacle, because a store keeps lists and Maps beside its records. */
@@ -130,13 +179,12 @@ function obstacleOn(value: unknown, path: readonly string[]): InvalidTerm | null
   return null;
 }
 
-/** Follows the properties that the codec stores: the own, enumerable ones of plain objects. */
+/** Only plain objects have fields. */
 function fieldAt(value: unknown, path: readonly string[]): unknown {
   let part = value;
   for (const name of path) {
     if (typeof part !== "object" || part === null || objectKind(part) !== "plain") return undefined;
-    if (!Object.prototype.propertyIsEnumerable.call(part, name)) return undefined;
-    part = (part as Record<string, unknown>)[name];
+    part = propertyOf(part, name);
   }
   return part;
 }

@@ -10,6 +10,7 @@ import {
   isSameIndex,
   type StoredIndex,
 } from "../../base/indexes/definition.ts";
+import { describeFields } from "../../base/indexes/fields.ts";
 import { hasPaths, PATHS_ALLOWED, TERMS_ALLOWED } from "../../base/indexes/terms.ts";
 import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
 import { changeIndexes, describeConflict, indexesOf } from "../../cluster/directory/indexes.ts";
@@ -163,7 +164,7 @@ export class DeclaredIndexes {
       return new RaftKVError("INDEX_CONFLICT", describeConflict(name, index, expected), details);
     if (selector.isExact) return checkExact(name, index, selector.terms) ?? index;
     if (selector.terms <= index.fields.length) return index;
-    const message = `a selector has ${selector.terms} terms, but the index ${index.name} has only the fields ${index.fields.join(", ")}. Pass at most one term for each`;
+    const message = `a selector has ${selector.terms} terms, but the index ${index.name} has only the fields ${describeFields(index.fields)}. Pass at most one term for each`;
     return new RaftKVError("INVALID_OPTION", message, details);
   }
 
@@ -239,7 +240,7 @@ export class DeclaredIndexes {
     if (omitted.invalid === 0) return;
     const message =
       `the index ${index.name} of keyspace ${keyspace.name} omits ${omitted.invalid} of its keys, ` +
-      `such as ${describeKey(omitted.invalidKeys[0])}, because one of the fields ${index.fields.join(", ")} ` +
+      `such as ${describeKey(omitted.invalidKeys[0])}, because one of the fields ${describeFields(index.fields)} ` +
       `is not a term or cannot be reached. ${TERMS_ALLOWED}. ${PATHS_ALLOWED}. Correct or delete these values; listIndexes names them`;
     const details = { keyspace: keyspace.name, index: index.name };
     this.context.core.emitWarning(new RaftKVError("INVALID_TERM", message, details));
@@ -286,7 +287,7 @@ function checkExact(keyspace: string, index: StoredIndex, terms: number): RaftKV
     return new RaftKVError("INVALID_OPTION", message, details);
   }
   if (terms !== fields.length) {
-    const message = `get needs one term for each field of the index ${name}: ${fields.join(", ")}. Pass them as an array`;
+    const message = `get needs one term for each field of the index ${name}: ${describeFields(fields)}. Pass them as an array`;
     return new RaftKVError("INVALID_OPTION", message, details);
   }
   if (stage === undefined) return null;

@@ -11,6 +11,7 @@ import {
   type StoredIndex,
   type UniqueStage,
 } from "../../base/indexes/definition.ts";
+import { describeFields } from "../../base/indexes/fields.ts";
 import { hasNullTerm } from "../../base/indexes/terms.ts";
 import { GROUP_WAIT_MS_MAX, LIST_ENTRIES_MAX } from "../../base/limits.ts";
 import { OWN_CALL } from "../../calls/call.ts";
@@ -115,7 +116,7 @@ function duplicatesError(
     : "";
   const message =
     `the unique index ${name} of keyspace ${keyspace} is not ready, because keys such as ${first} ` +
-    `and ${second} have the same ${fields.join(", ")} (groups of such keys: ${count}; see the ` +
+    `and ${second} have the same ${describeFields(fields)} (groups of such keys: ${count}; see the ` +
     `error's duplicates${cut}). Open the keyspace without declaring the index, change or delete these ` +
     "keys, and declare it again. It refuses new duplicates until dropIndex on a member removes it";
   const error = new RaftKVError("UNIQUE_VIOLATION", message, { keyspace, index: name });

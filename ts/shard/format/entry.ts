@@ -10,6 +10,7 @@ import { encodeValue } from "../../base/codec/value.ts";
 import { Writer, writeByte, writeBytes, writeVarint } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
+import { pathOf } from "../../base/indexes/fields.ts";
 import { ENTRY_BYTES_MAX, UNFRAGMENTED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
@@ -586,7 +587,7 @@ function writeIndexSet(w: Writer, { version, indexes }: IndexSet): void {
     writeVarint(w, number);
     writeVarint(w, unique ? 1 : 0);
     writeVarint(w, fields.length);
-    for (const path of fields.map((field) => field.split("."))) {
+    for (const path of fields.map(pathOf)) {
       writeVarint(w, path.length);
       for (const name of path) writeSizedValue(w, name);
     }

@@ -1,4 +1,5 @@
 /** A keyspace's declared indexes. */
+import { describeFields } from "../../../base/indexes/fields.ts";
 import { describeProgress } from "../../indexes/types.ts";
 import type { IndexView } from "../../types.ts";
 import { byId, makeScrollable } from "./dom.ts";
@@ -14,7 +15,7 @@ export class Indexes {
       fill: (cell, { keyspace, name }) =>
         fillLink(cell, name, keyspaceLink(keyspace, "keys", { index: name })),
     },
-    { title: "Fields", kind: "mono", text: ({ fields }) => fields.join(", ") },
+    { title: "Fields", kind: "mono", text: ({ fields }) => describeFields(fields) },
     { title: "Unique", text: ({ unique }) => (unique ? "yes" : "no") },
     {
       title: "State",

@@ -1,4 +1,5 @@
 /** The key browser. */
+import { describeField } from "../../../base/indexes/fields.ts";
 import type { BrowsedKey, BrowsedPage } from "../../browse-types.ts";
 import type { IndexView } from "../../types.ts";
 import { DATA_PATHS } from "../types.ts";
@@ -78,7 +79,8 @@ export class KeyBrowser {
     const names = [...new Set(["", ...indexes.map(({ name }) => name), index])];
     this.orders.update(names, String, () => undefined);
     this.order.hidden = names.length === 1;
-    const [first = "a field", ...others] = indexes.find(({ name }) => name === index)?.fields ?? [];
+    const fields = indexes.find(({ name }) => name === index)?.fields ?? [];
+    const [first = "a field", ...others] = fields.map(describeField);
     const several = others.length === 0 ? "" : `, or an array [${[first, ...others].join(", ")}]`;
     const ofKeys = 'Text such as user:1, or an array such as ["users"]';
     setText(byId("prefix-label"), index === "" ? "Prefix" : "Terms");

@@ -251,7 +251,7 @@ function hasTerms(
 ): boolean {
   const index = indexBuilder.declared.indexes.find((it) => it.number === number);
   if (index === undefined) return true;
-  const terms = new TermReader(index).encode(value);
-  if (terms instanceof InvalidTerm) return ordered.startsWith("\xfe");
-  return terms !== undefined && terms + orderedKey(key) === ordered;
+  const entries = new TermReader(index).entriesOf(value);
+  if (entries instanceof InvalidTerm) return ordered.startsWith("\xfe");
+  return entries.includes(ordered.slice(0, -orderedKey(key).length));
 }

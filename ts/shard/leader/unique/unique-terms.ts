@@ -1,7 +1,7 @@
 /** A shard leader's part in unique indexes. docs/internals/unique-indexes.md has the design. */
 import { type Key, keyIdentity } from "../../../base/codec/key.ts";
 import { type IndexSet, NO_INDEXES } from "../../../base/indexes/definition.ts";
-import { hasNullTerm, TermReader } from "../../../base/indexes/terms.ts";
+import { TermReader } from "../../../base/indexes/terms.ts";
 import type { Refusal } from "../../../replica/machine/machine.ts";
 import { invalidTermRefusal } from "../../module/term-checks.ts";
 import type { ShardEntry } from "../../protocol/entry.ts";
@@ -135,10 +135,8 @@ export class UniqueTerms {
   /** A value's terms in the enforced indexes. */
   termsOf(value: unknown): UniqueTerm[] {
     const found: UniqueTerm[] = [];
-    for (const [number, reader] of this.readers) {
-      const terms = reader.encode(value);
-      if (typeof terms === "string" && !hasNullTerm(terms)) found.push(uniqueTerm(number, terms));
-    }
+    for (const [number, reader] of this.readers)
+      for (const terms of reader.uniqueEntriesOf(value)) found.push(uniqueTerm(number, terms));
     return found;
   }
 

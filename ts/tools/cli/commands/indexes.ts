@@ -1,4 +1,5 @@
 /** `raft-kv index`: lists, queries, adds and drops declared indexes. */
+
 import {
   type CheckedIndexView,
   describeProgress,
@@ -8,6 +9,7 @@ import {
 import type { Json, KeysView } from "../../../admin/types.ts";
 import { pause } from "../../../base/flow/deadline.ts";
 import { DUPLICATES_MAX, KEYS_PER_DUPLICATE_MAX } from "../../../base/indexes/definition.ts";
+import { describeFields } from "../../../base/indexes/fields.ts";
 import { LIST_ENTRIES_MAX } from "../../../base/limits.ts";
 import { type Action, runAction } from "../actions.ts";
 import { type CliCommand, EXIT, type ExitCode, type Invocation, UsageError } from "../command.ts";
@@ -66,7 +68,7 @@ export const index: CliCommand = {
 const COLUMNS: readonly Column<CheckedIndexView>[] = [
   { title: "KEYSPACE", value: ({ keyspace }) => keyspace },
   { title: "INDEX", value: ({ name }) => name },
-  { title: "FIELDS", value: ({ fields }) => fields.join(", ") },
+  { title: "FIELDS", value: ({ fields }) => describeFields(fields) },
   { title: "UNIQUE", value: ({ unique }) => (unique ? "yes" : "no") },
   {
     title: "STATE",
@@ -215,7 +217,7 @@ async function addIndex(
   const { server, options, positionals, confirm } = invocation;
   const fields = readFields(positionals.slice(3));
   const kind = options.unique ? "unique index" : "index";
-  await confirm(`Add the ${kind} ${index} on ${fields.join(", ")} to ${keyspace}?`);
+  await confirm(`Add the ${kind} ${index} on ${describeFields(fields)} to ${keyspace}?`);
   const ended = new AbortController();
   const request = { keyspace, index, fields, unique: options.unique };
   const adding = server.callUntilDone<IndexDetails>("index/add", request, ended.signal);
@@ -227,7 +229,7 @@ async function addIndex(
   const code = report(invocation, details);
   if (await matchesNoKey(invocation, details))
     invocation.errors.line(
-      `The index is empty: no key of ${keyspace} has ${fields.length > 1 ? "all of the fields" : "the field"} ${fields.join(", ")}. If a name is misspelt, drop the index and add it again.`,
+      `The index is empty: no key of ${keyspace} has ${fields.length > 1 ? "all of the fields" : "the field"} ${describeFields(fields)}. If a name is misspelt, drop the index and add it again.`,
     );
   return code;
 }
