@@ -1,5 +1,7 @@
-/** The quota command as a model: alone, with two indexed fields, and with reads that list a page. */
+/** The quota command as a model: alone, with a schema, with two indexed fields, and with reads that list a page. */
+
 import { defineModel, type RaftKVFunctions } from "raft-kv";
+import { z } from "zod";
 import { type Quota, type Quotas, type Use, useOf } from "./quotas.ts";
 import type { ModelKind } from "./scenarios.ts";
 
@@ -18,6 +20,38 @@ const QuotaModel = defineModel({
   },
   queries: { get: (quota) => quota },
 });
+
+const TEN_FIELDS = z.object({
+  used: z.int().nonnegative(),
+  note: z.string(),
+  key: z.string().min(1),
+  plan: z.enum(["free", "team", "enterprise"]),
+  region: z.string(),
+  seats: z.int().positive(),
+  price: z.number(),
+  isActive: z.boolean(),
+  renewsAt: z.number().nullable(),
+  tags: z.array(z.string()),
+});
+
+/** The quota in a value of ten fields. */
+function wideQuota(schema: typeof TEN_FIELDS | undefined) {
+  return defineModel({
+    schema: schema as typeof TEN_FIELDS,
+    initial: (key: string) => ({
+      ...{ used: 0, note: "", key, plan: "team", region: "eu-west", seats: 5, price: 9.5 },
+      ...{ isActive: true, renewsAt: null, tags: ["annual", "invoiced"] },
+    }),
+    commands: {
+      use(quota, [limit, note]: Use) {
+        if (quota.used >= limit) return 0;
+        quota.note = note;
+        return ++quota.used;
+      },
+    },
+    queries: { get: (quota) => quota },
+  });
+}
 
 /** Each command also gives the quota another owner. `serial` sorts in another order than the keys. */
 const OwnedQuota = defineModel({
@@ -76,6 +110,16 @@ export async function openModel(
 ): Promise<Quotas> {
   if (kind === "quota") {
     const quotas = await kv.openKeyspace(name, QuotaModel);
+    return {
+      use: (key, note) => quotas.at(key).use(useOf(note)),
+      read: (key) => quotas.at(key).get(),
+    };
+  }
+  if (kind === "checked" || kind === "unchecked") {
+    const quotas = await kv.openKeyspace(
+      name,
+      wideQuota(kind === "checked" ? TEN_FIELDS : undefined),
+    );
     return {
       use: (key, note) => quotas.at(key).use(useOf(note)),
       read: (key) => quotas.at(key).get(),

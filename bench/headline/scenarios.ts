@@ -16,7 +16,8 @@ export interface DataSet {
 }
 
 /** The keyspaces of `models.ts`. */
-export type ModelKind = "quota" | "unindexed" | "indexed" | "key-pages" | "index-pages";
+export type ModelKind =
+  "quota" | "unchecked" | "checked" | "unindexed" | "indexed" | "key-pages" | "index-pages";
 
 export const SMALL_DATA: DataSet = { keys: 10_000 };
 const LARGE_DATA: DataSet = { keys: 3_000_000 };
@@ -162,6 +163,13 @@ const MODEL_SCENARIOS: readonly Scenario[] = [
     title: "A model's command, 32 callers per process",
     data: modelData("quota"),
     baseline: { label: "`ValuePerKey`", data: { ...SMALL_DATA, hasQuotas: true } },
+    contenders: ["members"],
+  },
+  {
+    ...ownCommand("schema", SMALL_DATA.keys, { ...throughput("members", 0.8), isToBaseline: true }),
+    title: "A command on ten fields with a Zod schema, 32 callers per process",
+    data: modelData("checked"),
+    baseline: { label: "without the schema", data: modelData("unchecked") },
     contenders: ["members"],
   },
   {

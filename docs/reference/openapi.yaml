@@ -654,9 +654,22 @@ components:
                   action: { type: string, enum: [fix, retry, reopen, report] }
                   outcome:
                     type: string
-                    enum: [not applied, unknown]
-                    description: If unknown, the command may have been applied.
+                    enum: [not applied, unknown, applied]
+                    description: >-
+                      If unknown, the command may have been applied. If applied, a schema refused
+                      only its result.
                   keyspace: { type: string }
+                  key: { description: The key on which the command or query failed. }
+                  function: { type: string }
+                  issues:
+                    type: array
+                    description: Why a schema refused the call.
+                    items:
+                      type: object
+                      required: [message, path]
+                      properties:
+                        message: { type: string }
+                        path: { type: array, items: { type: [string, number] } }
                   shard: { type: string }
                   group: { type: string }
                   node: { type: string }

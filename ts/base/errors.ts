@@ -14,6 +14,19 @@ export type ErrorAction =
 /** Whether a command that failed may have taken effect. */
 export type Outcome = "unknown" | "not applied";
 
+/** The outcome of a failed call. `"applied"`: only its result was refused, by an `output` schema. */
+export type CallOutcome = Outcome | "applied";
+
+/** One reason why a schema has refused an argument, a value or a result. */
+export interface SchemaIssue {
+  /** The validator's message, which may quote the data. */
+  readonly message: string;
+  /** The property names and array indexes that lead to the refused part. */
+  readonly path: readonly (string | number)[];
+  /** The validator's further strings, numbers and booleans, such as Zod's `code`. */
+  readonly [detail: string]: unknown;
+}
+
 /** The limit that an `OVERLOADED` error ran into. Later releases may add names. */
 export type BudgetName =
   | "commands_in_flight"
@@ -68,6 +81,7 @@ const ACTIONS = {
   INVALID_OPTION: "fix",
   INVALID_POLICY: "fix",
   INVALID_TERM: "fix",
+  INVALID_VALUE: "fix",
   INVALID_ZONE: "fix",
   MERGE_IMPOSSIBLE: "fix",
   MODULE_NOT_BOUND: "fix",
@@ -112,13 +126,18 @@ export interface KeyFailure {
   readonly key: unknown;
   /** What the command threw, or why its value cannot be stored. */
   readonly message: string;
+  /** The issues, if a schema has refused the call. */
+  readonly issues?: readonly SchemaIssue[];
 }
 
 /** Optional context for a `RaftKVError`. */
 export interface ErrorDetails {
   readonly cause?: unknown;
-  readonly outcome?: Outcome | undefined;
+  readonly outcome?: CallOutcome | undefined;
   readonly keyspace?: string | undefined;
+  readonly key?: unknown;
+  readonly function?: string | undefined;
+  readonly issues?: readonly SchemaIssue[] | undefined;
   readonly shard?: string | undefined;
   readonly group?: string | undefined;
   readonly node?: string | undefined;
@@ -149,9 +168,15 @@ export class RaftKVError extends Error {
   /** The recommended response. */
   readonly action: ErrorAction;
   /** For a command: whether it may have been applied despite the error. */
-  declare readonly outcome?: Outcome;
+  declare readonly outcome?: CallOutcome;
   /** The affected keyspace, if known. */
   declare readonly keyspace?: string;
+  /** The key on which a command or query failed, or that a schema refused. */
+  declare readonly key?: unknown;
+  /** With `key`: the name of the command or query, if the module has named functions. */
+  declare readonly function?: string;
+  /** For `INVALID_VALUE`, and `INVALID_ARGUMENT` from a schema: the validator's first issues. */
+  declare readonly issues?: readonly SchemaIssue[];
   /** The affected shard, if known. */
   declare readonly shard?: string;
   /** The affected consensus group, if known. */
@@ -166,7 +191,7 @@ export class RaftKVError extends Error {
   declare readonly budget?: BudgetName;
   /** For an atomic operation whose command or query threw: the index of that call, from 0. */
   declare readonly step?: number;
-  /** For `COMMAND_FAILED` from a command on all keys: the number of keys that it changed. */
+  /** For a command on all keys that failed on some: the number of keys that it changed. */
   declare readonly changed?: number;
   /** With `changed`: the number of keys on which it failed. */
   declare readonly failed?: number;
@@ -183,6 +208,9 @@ export class RaftKVError extends Error {
     const outcome = details.outcome ?? (ACTIONS[code] === "fix" ? "not applied" : undefined);
     if (outcome !== undefined) this.outcome = outcome;
     if (details.keyspace !== undefined) this.keyspace = details.keyspace;
+    if (details.key !== undefined) this.key = details.key;
+    if (details.function !== undefined) this.function = details.function;
+    if (details.issues !== undefined) this.issues = details.issues;
     if (details.shard !== undefined) this.shard = details.shard;
     if (details.group !== undefined) this.group = details.group;
     if (details.node !== undefined) this.node = details.node;

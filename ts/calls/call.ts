@@ -1,10 +1,13 @@
 /** The settings and errors that commands and queries share. */
 
-import { type BudgetName, RaftKVError, withoutStack } from "../base/errors.ts";
+import { decodeValue } from "../base/codec/value.ts";
+import { type BudgetName, type CallOutcome, RaftKVError, withoutStack } from "../base/errors.ts";
 import { overloaded, TurnBudget } from "../base/flow/budget.ts";
 import { scheduler } from "../base/flow/scheduler.ts";
 import { Refusal, type Result } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
+import { nameIn } from "../shard/module/call-name.ts";
+import { schemaFailureIn } from "../shard/module/schema-refusal.ts";
 import { indexOfInvalidTerm } from "../shard/module/term-checks.ts";
 import { isClearDenied, isIdsFull, isWithdrawn } from "../shard/protocol/refusals.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../shard/protocol/transaction-record.ts";
@@ -59,7 +62,7 @@ export interface Burst {
 export interface SnapshotReads {
   /** Sends an encoded `ShardRead` to the pinned shard that owns a hash. */
   read(
-    keyspace: { readonly name: string; readonly number: number },
+    keyspace: SiteKeyspace & { readonly number: number },
     hash: number,
     request: Uint8Array,
     call: CallSettings,
@@ -86,10 +89,54 @@ export interface CallTarget {
   readonly group?: string;
 }
 
+/** The target of a call that a shard has refused, with its key and function if they are known. */
+export interface CallSite extends CallTarget {
+  readonly key?: unknown;
+  readonly function?: string | undefined;
+}
+
+/** What a `CallSite` needs of a keyspace. */
+export interface SiteKeyspace {
+  readonly name: string;
+  /** Whether its calls name a function. */
+  readonly hasNamedCalls?: boolean | undefined;
+}
+
+/** Describes a call on a key, which the site then owns. */
+export function siteOf(
+  { name, hasNamedCalls }: SiteKeyspace,
+  key: unknown,
+  argument: unknown,
+): CallSite {
+  return { keyspace: name, key, function: hasNamedCalls ? nameIn(argument) : undefined };
+}
+
+/** Describes the call in an encoded `ShardRead`. */
+export function siteOfRead(keyspace: SiteKeyspace, request: Uint8Array): CallSite {
+  const { key, argument } = decodeValue(request) as { key?: unknown; argument?: unknown };
+  return siteOf(keyspace, key, argument);
+}
+
+/** Returns a result as its `output` schema parses it. @throws `INVALID_VALUE` with `outcome` */
+export type ResultParser = (result: unknown, key: unknown, outcome: CallOutcome) => unknown;
+
+/** The `output` schemas of the caller's model. */
+export interface OutputChecks {
+  /** The parser of the function that a call names, if it has such a schema. */
+  parserOf(keyspace: string, call: unknown): ResultParser | undefined;
+}
+
+/** Parses a query's answer. `undefined` may stand for a missing key, so the shard checks that one. */
+export function parseAnswer(parse: ResultParser, answer: unknown, key: unknown): unknown {
+  return answer === undefined ? answer : parse(answer, key, "not applied");
+}
+
 /** The client's dependencies on the rest of the node. */
 export interface ClientContext {
   /** Describes a route for error messages. */
   target(route: number): CallTarget;
+  /** Whether the calls on a route name a function. */
+  hasNamedCalls?(route: number): boolean;
   /** The error that storage failed with, if it did. */
   storageError(): RaftKVError | undefined;
   /** The error for a client whose cluster has been replaced by another. */
@@ -219,7 +266,7 @@ function suffixOf({ keyspace, group }: CallTarget, outcome: Outcome): string {
 }
 
 /** The error for a final refusal of a command. `id` is its idempotency key, if any. */
-export function commandError(refusal: Refusal, target: CallTarget, id?: string): RaftKVError {
+export function commandError(refusal: Refusal, target: CallSite, id?: string): RaftKVError {
   const details = { outcome: "not applied", ...target } as const;
   if (isWithdrawn(refusal)) return overloadError("command_queue_delay", target);
   if ((id !== undefined || target.keyspace === TRANSACTION_IDS_KEYSPACE) && isIdsFull(refusal))
@@ -251,7 +298,7 @@ export function refusalOf(error: unknown): Refusal | undefined {
 }
 
 /** The error of a query that failed. */
-export function queryError(refusal: Refusal, target: CallTarget): RaftKVError {
+export function queryError(refusal: Refusal, target: CallSite): RaftKVError {
   return thrownError("QUERY_FAILED", refusal, target);
 }
 
@@ -259,10 +306,12 @@ export function queryError(refusal: Refusal, target: CallTarget): RaftKVError {
 function thrownError(
   code: "COMMAND_FAILED" | "QUERY_FAILED",
   { message, thrown }: Refusal,
-  target: CallTarget,
+  target: CallSite,
 ): RaftKVError {
+  const schema = schemaFailureIn(message);
+  const details = { outcome: "not applied", ...target, ...schema?.details } as const;
   const make = (cause: unknown) =>
-    new RaftKVError(code, message, { outcome: "not applied", cause, ...target });
+    new RaftKVError(schema?.code ?? code, schema?.message ?? message, { cause, ...details });
   if (!shouldSkipStack()) return make(causeOf(thrownText(thrown)));
   return withoutStack(() => make(lazyCauseOf(thrown)));
 }
@@ -281,9 +330,10 @@ export function rejected(error: RaftKVError): Promise<never> {
 }
 
 /** Copies an error with the given outcome. */
-export function withOutcome(error: RaftKVError, outcome: "unknown" | "not applied"): RaftKVError {
-  const { code, message, keyspace, group, node, index } = error;
-  return new RaftKVError(code, message, { cause: error, outcome, keyspace, group, node, index });
+export function withOutcome(error: RaftKVError, outcome: CallOutcome): RaftKVError {
+  const { code, message, keyspace, key, function: name, issues, group, node, index } = error;
+  const site = { keyspace, key, function: name, issues, group, node, index };
+  return new RaftKVError(code, message, { cause: error, outcome, ...site });
 }
 
 /** Rethrows an error that occurred after the call's command had taken effect. */

@@ -12,12 +12,14 @@ export { copyValue } from "../base/codec/value.ts";
 export type { Durability, GroupDurability } from "../base/durability.ts";
 export {
   type BudgetName,
+  type CallOutcome,
   type ErrorAction,
   type ErrorCode,
   type ErrorDetails,
   type KeyFailure,
   type Outcome,
   RaftKVError,
+  type SchemaIssue,
   type WriteOutcome,
 } from "../base/errors.ts";
 export type {
@@ -32,6 +34,7 @@ export {
   type SplitMergePolicyFields,
   type SplitMergePolicyInput,
 } from "../base/policy.ts";
+export type { SchemaInput, SchemaOutput, StandardSchema } from "../base/standard-schema.ts";
 export type { SchedulesOptions } from "../calls/schedules/options.ts";
 export type { ScheduledRun, ScheduledWork } from "../calls/schedules/runner.ts";
 export type { Schedules } from "../calls/schedules/schedules.ts";
@@ -121,6 +124,7 @@ export type {
 export type { DelayCloseOptions } from "./close-delays.ts";
 export type { IndexStatus } from "./keyspaces/declared-indexes.ts";
 export {
+  type CheckedFunction,
   type DeepReadonly,
   type DeepWritable,
   defineModel,

@@ -5,7 +5,7 @@
  */
 
 import { tracingChannel } from "node:diagnostics_channel";
-import { RaftKVError } from "../base/errors.ts";
+import { type CallOutcome, RaftKVError } from "../base/errors.ts";
 import { redactError } from "../base/redaction.ts";
 
 /** The message published for a call. All five channels receive the same object. */
@@ -25,7 +25,7 @@ export interface CallTrace {
   /** Attempts so far. Exceeds 1 after a missing leader, a missing reply, a moved key or a conflict. */
   attempts: number;
   /** Set when the call settles: "ok", or the error's `outcome`. */
-  outcome?: "ok" | "not applied" | "unknown";
+  outcome?: "ok" | CallOutcome;
   /**
    * The `RaftKVError` of a failed call. Without `traceArguments`, it is a copy with the code and
    * the place, but without keys, values or exceptions of the application.

@@ -18,7 +18,7 @@ const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
 /** Other packages that programs in the documents use. */
 const USED = [
   ...["@nestjs", "@opentelemetry", "@types", "express", "express-rate-limit", "express-session"],
-  ...["fastify", "keyv", "rate-limiter-flexible", "socket.io", "unstorage"],
+  ...["fastify", "keyv", "rate-limiter-flexible", "socket.io", "unstorage", "zod"],
 ];
 const pages = readdirSync(join(ROOT, "docs"), { recursive: true, encoding: "utf8" }).filter(
   (name) => name.endsWith(".md") && dirname(name) !== "internals",

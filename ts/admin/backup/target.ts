@@ -196,6 +196,7 @@ export class ClusterTarget implements RestoreTarget {
       overwrite,
       ...(keepExisting && { keepExisting }),
       ...(exact && overwrite && { exact }),
+      ...(isImport && { isImport }),
     };
     return this.route(keyspace, entries, overwrite, (group, bytes) =>
       this.write(keyspace, group, bytes, rule),

@@ -1,7 +1,9 @@
 /** Writes the admin server's HTTP responses. */
+
 import type { ServerResponse } from "node:http";
 import { encodeValue } from "../../base/codec/value.ts";
 import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
+import { toJson } from "../json.ts";
 import { type AdminResponse, type SendPart, VALUE_TYPE } from "./route.ts";
 
 const STATUS: Partial<Record<ErrorCode, number>> = {
@@ -16,6 +18,7 @@ const STATUS: Partial<Record<ErrorCode, number>> = {
   RESTORE_IN_PROGRESS: 409,
   SPLIT_IMPOSSIBLE: 409,
   MERGE_IMPOSSIBLE: 409,
+  INVALID_VALUE: 422,
   NOT_ACTIVE: 503,
   TIMEOUT: 504,
 };
@@ -60,7 +63,10 @@ export function writeError(response: ServerResponse, error: unknown): void {
       : new RaftKVError("INTERNAL", "the request failed with an unexpected error");
   const { code, message, action, outcome, keyspace, index, shard, group, node, budget } = known;
   const fields = { code, message, action, outcome, keyspace, index, shard, group, node, budget };
-  const text = `${JSON.stringify({ error: fields })}\n`;
+  const key = known.key === undefined ? undefined : toJson(known.key);
+  const text = toText({
+    error: { ...fields, key, function: known.function, issues: known.issues },
+  });
   if (response.headersSent) {
     response.destroy();
     return;

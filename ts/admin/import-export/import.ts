@@ -121,7 +121,8 @@ export async function importRecords(
     const imported = counts.records === 1 ? "1 record was" : `${counts.records} records were`;
     const problem = error.message.replace(/(?<![.?])$/, ".");
     const message = `${problem} ${imported} already imported; it is safe to run the import again`;
-    throw new RaftKVError(error.code, message, { action: error.action, outcome: "unknown" });
+    const { code, action, issues } = error;
+    throw new RaftKVError(code, message, { action, issues, outcome: "unknown" });
   }
 }
 

@@ -1,7 +1,7 @@
 /** The start of the read path: routes the queries on one keyspace. */
 
 import { copyQuery, encodeQuery } from "../../base/codec/argument.ts";
-import { type Key, keyIdentity, writeKey } from "../../base/codec/key.ts";
+import { copyKey, type Key, keyIdentity, writeKey } from "../../base/codec/key.ts";
 import type { PreviewOptions } from "../../base/codec/preview.ts";
 import { copyValue, encodeValue, isPrimitive } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
@@ -35,6 +35,9 @@ import {
   overloadError,
   queryError,
   refuse,
+  type SiteKeyspace,
+  siteOf,
+  siteOfRead,
   totalTimeoutMs,
 } from "../call.ts";
 import { ClientReads } from "./client-reads.ts";
@@ -55,8 +58,7 @@ const HOPS_MAX = 4;
 const TIMED_EVERY = 64;
 
 /** The local view of a keyspace that queries need. */
-export interface KeyspaceReplica {
-  readonly name: string;
+export interface KeyspaceReplica extends SiteKeyspace {
   /** The keyspace's route number; negative until it is registered. */
   readonly number: number;
   /** The cached keys of the local replicas. */
@@ -352,9 +354,11 @@ export class Queries {
     argument: unknown,
     call: CallSettings,
   ): Promise<unknown> {
-    if (refusal.code !== "NOT_YET")
-      return Promise.reject(this.failed(queryError(refusal, this.target), call));
     const { key, hash, shard } = entry;
+    if (refusal.code !== "NOT_YET") {
+      const site = siteOf(this.keyspace, copyKey(key as Key), argument);
+      return Promise.reject(this.failed(queryError(refusal, site), call));
+    }
     return this.queryLeader(hash, requestOf(key, entry, argument), call, shard.group);
   }
 
@@ -558,7 +562,7 @@ export class Queries {
           return resultValue(attempt.result);
         } else {
           miss = "transfer";
-          moved = this.followed(attempt.result);
+          moved = this.followed(attempt.result, request);
           isLocked = isKeyLocked(attempt.result);
           // A lagging replica's redirects may be out of date, so ask leaders from now on.
           settings = { ...call, consistency: "linearizable" };
@@ -591,7 +595,7 @@ export class Queries {
   }
 
   /** Returns the group to ask instead, or `undefined` to retry later. Throws on a final refusal. */
-  private followed(refusal: Refusal): number | undefined {
+  private followed(refusal: Refusal, request: Uint8Array): number | undefined {
     switch (refusal.code) {
       case "MOVED":
         return refusal.group;
@@ -600,7 +604,7 @@ export class Queries {
       case "NOT_YET":
         return undefined;
       case "QUERY_FAILED":
-        throw queryError(refusal, this.target);
+        throw queryError(refusal, siteOfRead(this.keyspace, request));
       default:
         throw commandError(refusal, this.target);
     }

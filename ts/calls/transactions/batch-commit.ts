@@ -445,7 +445,7 @@ export class BatchCommit implements Commit {
   private refuse(refused: ReadonlyMap<BatchMember, Refused<BatchMember>>): void {
     for (const [member, { part, at, answer }] of refused) {
       part.key.thrownBy = at;
-      member.commit.refused = refusalOn(part.key, answer);
+      member.commit.refused = refusalOn(part.key, answer, part.key.operations[at]);
       member.settle(null);
     }
   }
@@ -460,7 +460,7 @@ export class BatchCommit implements Commit {
         if (insertion)
           member.commit.refused = {
             refusal: uniqueViolation(insertion),
-            keyspace: insertion.keyspace,
+            site: { keyspace: insertion.keyspace },
           };
       }
     }

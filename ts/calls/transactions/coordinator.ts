@@ -102,6 +102,10 @@ export class Coordinator implements Committer {
       if (reply?.type === "done" || reply?.type === "failed")
         key.read = reply.drafts?.[0] ?? key.read;
       if (reply?.type === "done") return reply.results?.[0] as PackedAnswer;
+      if (reply?.type === "failed") {
+        const operation = reply.culprit?.[1];
+        throw refusalError(refusalOn(key, reply.answer, operations[operation ?? -1]));
+      }
       const failure = reply === undefined ? "unavailable" : this.failureOf(reply, [key]);
       if (failure === "outdated" || failure === "locked") return null;
       await this.backOff(failure, limit);
@@ -438,7 +442,8 @@ export class Coordinator implements Committer {
         const [at = -1, operation] = reply.culprit ?? [];
         const key = keys[at];
         if (key !== undefined) key.thrownBy = operation;
-        throw refusalError(refusalOn(keys[0] as PlannedKey, reply.answer));
+        const failed = key?.operations[operation ?? -1];
+        throw refusalError(refusalOn(key ?? (keys[0] as PlannedKey), reply.answer, failed));
       }
       case "rejected":
         throw new RaftKVError(reply.code, reply.message, {

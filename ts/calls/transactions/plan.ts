@@ -1,4 +1,5 @@
 /** The keys and operations of a transaction, as its coordinator collects them. */
+
 import {
   copyKey,
   type Key,
@@ -6,6 +7,7 @@ import {
   keyIdentity,
   writeKey,
 } from "../../base/codec/key.ts";
+import { decodeValue } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
@@ -19,7 +21,14 @@ import type {
   Operation,
 } from "../../shard/protocol/transaction-messages.ts";
 import type { Duplicate } from "../../shard/protocol/unique-terms.ts";
-import { commandError, queryError } from "../call.ts";
+import {
+  type CallSite,
+  commandError,
+  type OutputChecks,
+  queryError,
+  type SiteKeyspace,
+  siteOf,
+} from "../call.ts";
 
 /** Approximate message bytes of an operation besides its argument. */
 const OPERATION_OVERHEAD_BYTES = 8;
@@ -30,8 +39,7 @@ export const IDS_RANK = 3;
 const writer = new Writer(256);
 
 /** A keyspace in a transaction. */
-export interface PlannedKeyspace {
-  readonly name: string;
+export interface PlannedKeyspace extends SiteKeyspace {
   readonly number: number;
   /** Orders keyspaces so that the most durable one decides. */
   readonly rank: number;
@@ -39,12 +47,14 @@ export interface PlannedKeyspace {
   readonly generatesCalls?: boolean | undefined;
   /** Recognizes a command that never changes its key. */
   readonly isCheck?: ((argument: unknown) => boolean) | undefined;
+  /** The caller's `output` schemas. */
+  readonly outputs?: OutputChecks | undefined;
 }
 
 /** Why a transaction failed on a shard. */
 export interface KeyspaceRefusal {
   readonly refusal: Refusal;
-  readonly keyspace: string;
+  readonly site: CallSite;
 }
 
 /** What an attempt commits. */
@@ -223,15 +233,22 @@ export function inLockOrder(keys: readonly PlannedKey[]): PlannedKey[] {
   );
 }
 
-/** Reads a leader's refusal of an operation on a key. */
-export function refusalOn({ keyspace }: PlannedKey, answer: PackedAnswer): KeyspaceRefusal {
-  return { refusal: unpackAnswer(answer) as Refusal, keyspace: keyspace.name };
+/** Reads a leader's refusal on a key's shard. `operation` is the key's own, if that has failed. */
+export function refusalOn(
+  { keyspace, key }: PlannedKey,
+  answer: PackedAnswer,
+  operation: Operation | undefined,
+): KeyspaceRefusal {
+  const refusal = unpackAnswer(answer) as Refusal;
+  if (operation === undefined) return { refusal, site: { keyspace: keyspace.name } };
+  const argument = keyspace.hasNamedCalls ? decodeValue(operation[1]) : undefined;
+  return { refusal, site: siteOf(keyspace, copyKey(key), argument) };
 }
 
 /** The error of a transaction whose operation on a key was refused. */
-export function refusalError({ refusal, keyspace }: KeyspaceRefusal): RaftKVError {
+export function refusalError({ refusal, site }: KeyspaceRefusal): RaftKVError {
   const toError = refusal.code === "QUERY_FAILED" ? queryError : commandError;
-  return toError(refusal, { keyspace });
+  return toError(refusal, site);
 }
 
 /** The error of a transaction whose keys and arguments exceed the limit. */

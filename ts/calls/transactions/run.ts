@@ -1,8 +1,9 @@
 /** Runs one-shot and interactive transactions to their end, over any number of attempts. */
+
 import { createHash } from "node:crypto";
 import type { Key } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
-import { type ErrorCode, type Outcome, RaftKVError, withoutStack } from "../../base/errors.ts";
+import { type CallOutcome, type ErrorCode, RaftKVError, withoutStack } from "../../base/errors.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import { resultValue } from "../../replica/host/replica.ts";
@@ -33,7 +34,7 @@ export interface TransactionSettings {
   readonly id: string | undefined;
   readonly signal: AbortSignal | undefined;
   /** Counts attempts if the transaction is traced. */
-  readonly trace?: { attempts: number; outcome?: "ok" | Outcome } | undefined;
+  readonly trace?: { attempts: number; outcome?: "ok" | CallOutcome } | undefined;
   /** Recognizes the message of a failed command that makes `atomic` resolve to a `FailedCheck`. */
   readonly isFailedCheck?: ((message: string) => boolean) | undefined;
 }
@@ -199,6 +200,28 @@ export class AtomicRun extends TransactionRun {
     this.calls = calls;
   }
 
+  /** `output` schemas run last, so that they also see the results of a repeated transaction. */
+  override run(): Promise<unknown> {
+    const hasOutputs = this.calls.some(({ keyspace }) => keyspace.outputs !== undefined);
+    return hasOutputs ? super.run().then((results) => this.parse(results)) : super.run();
+  }
+
+  private parse(results: unknown): unknown {
+    if (results instanceof FailedCheck) return results;
+    const hasCommand = this.calls.some(({ operation: [isCommand] }) => isCommand);
+    return this.calls.map((call, step) => {
+      try {
+        return parseResult(
+          call,
+          (results as unknown[])[step],
+          hasCommand ? "applied" : "not applied",
+        );
+      } catch (error) {
+        throw Object.assign(error as RaftKVError, { step });
+      }
+    });
+  }
+
   protected async execute(): Promise<unknown> {
     const { ports, limit } = this;
     const { engine } = ports.coordinator();
@@ -355,14 +378,23 @@ export class CallbackRun {
     throw new RaftKVError("INVALID_ARGUMENT", message);
   }
 
-  private start({ keyspace, key, operation }: TransactionCall): Promise<unknown> {
+  private start(call: TransactionCall): Promise<unknown> {
+    const { keyspace, key, operation } = call;
     const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
     const run = async () => {
       try {
         if (planned.read === undefined && this.queued !== undefined)
           await this.queued.inherit(planned);
         this.plan.checkSize(operation[1].length);
-        return resultOf(await this.dryRun(planned, [operation]));
+        const before = planned.read;
+        const result = resultOf(await this.dryRun(planned, [operation]));
+        try {
+          return parseResult(call, result, "not applied");
+        } catch (error) {
+          // As after any failed command, a callback that handles the error continues without it.
+          if (operation[0]) planned.read = before ?? planned.firstRead;
+          throw error;
+        }
       } finally {
         this.capturedBytes -= operation[1].length;
       }
@@ -575,12 +607,25 @@ function resultOf(answer: PackedAnswer): unknown {
   return resultValue(unpackAnswer(answer) as Exclude<Result, Refusal>);
 }
 
+/** Applies the call's `output` schema, if it has one. */
+function parseResult(
+  { keyspace, key, operation: [isCommand, argument] }: TransactionCall,
+  result: unknown,
+  outcome: CallOutcome,
+): unknown {
+  const parse = keyspace.outputs?.parserOf(keyspace.name, decodeValue(argument));
+  // As in `parseAnswer`.
+  const isMissing = !isCommand && result === undefined;
+  return parse === undefined || isMissing ? result : parse(result, key, outcome);
+}
+
 function isModuleFailure(error: unknown): error is RaftKVError {
   return isCommandFailure(error) || hasCode(error, "QUERY_FAILED");
 }
 
 function isCommandFailure(error: unknown): boolean {
-  return hasCode(error, "COMMAND_FAILED") || hasCode(error, "INVALID_TERM");
+  const isFromSchema = error instanceof RaftKVError && error.issues !== undefined;
+  return isFromSchema || hasCode(error, "COMMAND_FAILED") || hasCode(error, "INVALID_TERM");
 }
 
 function mayWrite({ keyspace: { isCheck }, read, operations }: PlannedKey): boolean {

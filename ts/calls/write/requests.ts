@@ -1,10 +1,12 @@
 /** Stores this node's unsettled commands: their resolvers and their encoded records. */
+
 import { argumentTooLarge } from "../../base/codec/argument.ts";
-import { writeCommandId } from "../../base/codec/command-id.ts";
+import { readCommandId, writeCommandId } from "../../base/codec/command-id.ts";
 import { largeMapsEncoded } from "../../base/codec/encoder.ts";
 import { type KeyIdentity, keyIdentity, readKey, writeKey } from "../../base/codec/key.ts";
 import { Reader } from "../../base/codec/reader.ts";
-import { writeValueWithin } from "../../base/codec/value.ts";
+import { TAG } from "../../base/codec/tags.ts";
+import { readValue, writeValueWithin } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import { ARGUMENT_BYTES_MAX } from "../../base/limits.ts";
 import {
@@ -466,6 +468,15 @@ const { readUInt32LE, writeUInt32LE } = Buffer.prototype as Buffer;
 export function recordKey(bytes: Uint8Array, start = 0): Uint8Array {
   const length = readUInt32LE.call(bytes, start + RECORD.key * 4) & KEY_LENGTH_MASK;
   return bytes.slice(start + RECORD.headerBytes, start + RECORD.headerBytes + length);
+}
+
+/** Decodes the key and the argument of a record, or returns `undefined` if it has no key. */
+export function readRecord(record: Uint8Array): { key: unknown; argument: unknown } | undefined {
+  if ((readUInt32LE.call(record, RECORD.key * 4) & KEY_LENGTH_MASK) === 0) return undefined;
+  const reader = new Reader(record, RECORD.headerBytes);
+  const key = readKey(reader);
+  if (record[reader.at] === TAG.commandId) readCommandId(reader);
+  return { key, argument: readValue(reader) };
 }
 
 /** Sets the hash and fingerprint of a keyed record that is addressed directly to a group. */

@@ -1,4 +1,5 @@
 /** The retry policy for commands. */
+
 import { type Outcome, RaftKVError, withoutStack } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
 import { Budget } from "../../base/flow/budget.ts";
@@ -11,6 +12,7 @@ import type { Refusal } from "../../replica/machine/machine.ts";
 import { isFinal } from "../../replica/machine/sessions.ts";
 import { currentStampIn, isBeingRestored } from "../../shard/protocol/refusals.ts";
 import {
+  type CallSite,
   type ClientContext,
   CONVERTING_GROUP,
   callError,
@@ -19,6 +21,7 @@ import {
   DEFAULT_CALL_MS,
   overloadError,
   rejected,
+  siteOf,
   storageFailure,
   totalTimeoutMs,
   withOutcome,
@@ -43,6 +46,7 @@ import {
   type Requests,
   type Resolve,
   type RetryRecord,
+  readRecord,
   recordKey,
   retryFrame,
   setRecordHash,
@@ -296,9 +300,19 @@ export class RetryPolicy {
   }
 
   /** The stack here has only internal frames. That of a thrown error is kept in `cause`. */
-  private errorOf({ home, call }: SlowRequest, refusal: Refusal): RaftKVError {
-    const make = () => commandError(refusal, this.context.target(home), call.id);
+  private errorOf(state: SlowRequest, refusal: Refusal): RaftKVError {
+    const { home, call } = state;
+    const site = refusal.code === "COMMAND_FAILED" ? this.siteOf(state) : this.context.target(home);
+    const make = () => commandError(refusal, site, call.id);
     return refusal.thrown === undefined ? make() : withoutStack(make);
+  }
+
+  private siteOf({ home, record }: SlowRequest): CallSite {
+    const target = this.context.target(home);
+    const sent = target.keyspace === undefined ? undefined : readRecord(record);
+    if (target.keyspace === undefined || sent === undefined) return target;
+    const hasNamedCalls = this.context.hasNamedCalls?.(home);
+    return siteOf({ name: target.keyspace, hasNamedCalls }, sent.key, sent.argument);
   }
 
   /**

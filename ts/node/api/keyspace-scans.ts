@@ -114,7 +114,7 @@ export class KeyspaceScans {
     await this.afterEarlierCalls(call);
     const service = await this.endpoint.access();
     const local = this.resolver.findIfKnown() ?? (await this.resolver.findWithShards(call));
-    local.checks?.commands.check(argument);
+    local.checkBulkCommand(argument);
     return service.commandOnKeyspace(this.name, argument, plan);
   }
 

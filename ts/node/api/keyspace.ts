@@ -206,8 +206,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     arg: unknown,
     call: CallSettings,
   ): Promise<QueryRet | undefined> {
-    const ask = (it: CallSettings) =>
-      this.resolver.find().queries.awaiting(key, arg, it, round) as Promise<QueryRet | undefined>;
+    const ask = (it: CallSettings) => {
+      const local = this.resolver.find();
+      const answer = local.queries.awaiting(key, arg, it, round);
+      return local.parsed("query", key, arg, answer) as Promise<QueryRet | undefined>;
+    };
     return QUERY_TRACES.hasSubscribers
       ? QUERY_TRACES.run(this.trace("waitFor", key, arg), call, ask)
       : ask(call);
@@ -253,7 +256,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
       const isLocal =
         known instanceof CachedKey && !(skipsCache && (known.shard as NativeShard).takesPuts);
       const made = isLocal ? client.local.command(number, known, arg, call) : null;
-      return (made ?? client.command(number, key, arg, call, known, put)) as Promise<Ret>;
+      const answer = made ?? client.command(number, key, arg, call, known, put);
+      return (checks?.outputs ? local.parsed("command", key, arg, answer) : answer) as Promise<Ret>;
     } catch (error) {
       return this.endpoint.refuseCommand(error);
     }
@@ -272,8 +276,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
     local = this.resolver.findIfKnown(),
   ): Promise<QueryRet | undefined> {
     if (local === undefined) return this.queryLater(key, arg, call);
-    local.checks?.queries.check(arg);
-    return local.queries.query(key, arg, call) as Promise<QueryRet | undefined>;
+    const { checks } = local;
+    checks?.queries.check(arg);
+    const answer = local.queries.query(key, arg, call);
+    const parsed = checks?.outputs ? local.parsed("query", key, arg, answer) : answer;
+    return parsed as Promise<QueryRet | undefined>;
   }
 
   private queryLater(key: K, arg: Query, call: CallSettings): Promise<QueryRet | undefined> {
@@ -557,11 +564,12 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
 
   /** @internal Validates a call in a transaction of `endpoint`, and describes the keyspace. */
   planCall(endpoint: NodeOrClient, isCommand: boolean, arg: unknown): PlannedKeyspace {
-    const { name, number, checks, module } = this.findFor(endpoint, "transaction");
+    const { name, number, checks, module, hasNamedCalls } = this.findFor(endpoint, "transaction");
     checks?.[isCommand ? "commands" : "queries"].check(arg);
     const settings = endpoint.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
     const rank = DURABILITY_RANK[settings?.durability ?? "fsync"];
-    return { name, number, rank, generatesCalls: module?.generatesCalls, isCheck: module?.isCheck };
+    const { generatesCalls, isCheck } = module ?? {};
+    return { name, number, rank, generatesCalls, isCheck, hasNamedCalls, outputs: checks?.outputs };
   }
 
   /** @internal Whether `planCall` can be used without `afterShardLookup`. */

@@ -160,7 +160,8 @@ class PinnedKeyspace extends Keyspace<Key, unknown, unknown, unknown, unknown> {
     // Only a removed keyspace has no hash function, and no range contains this hash.
     const { hash, fingerprint } = place ?? { hash: -1, fingerprint: 0 };
     const request = encodeQuery(shardRead.answer(ownKey, hash, fingerprint, arg));
-    return reads.read(keyspace, hash, request, call).then(resultValue);
+    const answer = reads.read(keyspace, hash, request, call).then(resultValue);
+    return keyspace.parsed("query", ownKey, arg, answer);
   }
 }
 

@@ -217,6 +217,7 @@ export class Core implements NodeContext, HostListener {
       ...known,
       withdraw: registerCancellationRpc(this.host, this.calls, identity, members),
       target: (route) => targetOf(this, route),
+      hasNamedCalls: (route) => this.keyspaces?.hasNamedCalls(route) === true,
       absence: (route) => routeUnavailableError(this, route),
     });
     this.calls.handle(RESULTS_CALL, ({ results }) => {

@@ -19,6 +19,8 @@ export interface KeyspacesPort {
   readonly directory: DirectoryState | undefined;
   /** The keyspace of a route number. */
   keyspaceOf(route: number): string | undefined;
+  /** Whether the calls on a route name a function. */
+  hasNamedCalls(route: number): boolean;
   /** The reason that a keyspace's route is unavailable, if known. */
   absence(route: number): RaftKVError | undefined;
   /** Whether the local directory state lists this keyspace. */

@@ -8,6 +8,7 @@ import { asError, type CallSettings, callError, withOutcome } from "../../calls/
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
+import { schemaFailureIn } from "../../shard/module/schema-refusal.ts";
 import {
   type BulkCounts,
   type ClearCommand,
@@ -150,9 +151,16 @@ class BulkTotal {
     this.failures.push(...counts.failures.slice(0, BULK_FAILURES_MAX - this.failures.length));
   }
 
-  /** Returns the number of changed keys. @throws `COMMAND_FAILED` if any key has failed */
+  /** Returns the number of changed keys. @throws If any key has failed. */
   conclude(keyspace: string): number {
-    const { changed, failed, failures } = this;
+    const { changed, failed } = this;
+    const schemas = this.failures.map(({ message }) => schemaFailureIn(message));
+    const failures = this.failures.map((failure, at): KeyFailure => {
+      const schema = schemas[at];
+      return schema
+        ? { ...failure, message: schema.message, issues: schema.details.issues }
+        : failure;
+    });
     const [first] = failures;
     if (first === undefined) return changed;
     const message =
@@ -160,7 +168,9 @@ class BulkTotal {
       `The failed keys are unchanged: see "failures", and fix the command or their values. ` +
       `The first is ${describeKey(first.key)}: ${first.message}`;
     const outcome = changed === 0 ? "not applied" : "unknown";
-    const error = new RaftKVError("COMMAND_FAILED", message, { keyspace, outcome });
+    const schema = schemas.every((it) => it?.code === schemas[0]?.code) ? schemas[0] : undefined;
+    const details = { keyspace, outcome, ...schema?.details } as const;
+    const error = new RaftKVError(schema?.code ?? "COMMAND_FAILED", message, details);
     throw Object.assign(error, { changed, failed, failures });
   }
 }

@@ -134,10 +134,13 @@ export abstract class KeyspaceAccess {
   async list(name: string, plan: ListPlan): Promise<MergedPage> {
     // Local pages resolve immediately and would starve the event loop.
     await scheduler.yieldIfDue();
-    if (plan.query !== undefined) this.keyspaces.get(name).checks?.queries.check(plan.query);
+    const local = plan.query === undefined ? undefined : this.keyspaces.get(name);
+    local?.checks?.queries.check(plan.query);
+    const parse = local?.checks?.outputs?.parserOf(name, plan.query);
+    const known = { hasNamedCalls: local?.hasNamedCalls, parse };
     const index = plan.index && (await this.indexes.resolve(name, plan.index, plan.call));
     if (index === undefined) await this.checkOrdered(name, plan.call);
-    return this.listing.page(this.requireEntry(name), plan, index);
+    return this.listing.page(this.requireEntry(name), { ...plan, ...known }, index);
   }
 
   /** Counts or deletes keys on their leaders. @throws `NOT_ORDERED` */
@@ -174,7 +177,7 @@ export abstract class KeyspaceAccess {
     const found = await this.shard(shardName);
     if (found === null) return 0;
     const { keyspace, shard } = found;
-    this.keyspaces.get(keyspace.name).checks?.commands.check(argument);
+    this.keyspaces.get(keyspace.name).checkBulkCommand(argument);
     return this.bulkCommands.commandWithin(keyspace, shard, { argument }, call);
   }
 

@@ -7,7 +7,15 @@ import { Deadline, pause } from "../../base/flow/deadline.ts";
 import type { StoredIndex } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX, HASH_END, LIST_BYTES_MAX } from "../../base/limits.ts";
 import { shareable } from "../../base/redaction.ts";
-import { type CallSettings, OWN_CALL, queryError, totalTimeoutMs } from "../../calls/call.ts";
+import {
+  type CallSettings,
+  OWN_CALL,
+  parseAnswer,
+  queryError,
+  type ResultParser,
+  siteOf,
+  totalTimeoutMs,
+} from "../../calls/call.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { type ListEntry, type ListPlan, resumedAt } from "../../config/options/list-options.ts";
 import { resultValue } from "../../replica/host/replica.ts";
@@ -37,6 +45,12 @@ export interface MergedPage {
   /** The ordered key or index entry of each. */
   readonly positions: readonly string[];
   readonly resume: string | null;
+}
+
+/** A listing, with what the caller's module knows of its query. */
+export interface PagePlan extends ListPlan {
+  readonly hasNamedCalls?: boolean | undefined;
+  readonly parse?: ResultParser | undefined;
 }
 
 /** A hash range whose keys have been read up to a boundary. */
@@ -82,7 +96,7 @@ export class Listing {
   }
 
   /** Reads the first `plan.limit` entries, in key order or in that of a declared index. */
-  async page(keyspace: KeyspaceEntry, plan: ListPlan, index?: StoredIndex): Promise<MergedPage> {
+  async page(keyspace: KeyspaceEntry, plan: PagePlan, index?: StoredIndex): Promise<MergedPage> {
     const deadline = new Deadline(totalTimeoutMs(plan.call));
     // Each repetition needs a further move, a new leader or a new range during the one before.
     for (;;) {
@@ -103,7 +117,7 @@ export class Listing {
 
   private async merge(
     keyspace: KeyspaceEntry,
-    plan: ListPlan,
+    plan: PagePlan,
     index: StoredIndex | undefined,
     collected: Collected,
   ): Promise<MergedPage> {
@@ -142,7 +156,7 @@ export class Listing {
     const hasMore = entries.length > final || nearest !== undefined;
     const last = entries[final - 1]?.[0] as string;
     return {
-      entries: entries.slice(0, final).map((entry) => entryOf(keyspace, entry, collected)),
+      entries: entries.slice(0, final).map((entry) => entryOf(keyspace, plan, entry, collected)),
       positions: entries.slice(0, final).map(([ordered]) => ordered),
       resume: hasMore ? (reverse ? last : `${last}\0`) : null,
     };
@@ -326,6 +340,7 @@ function shareOf(limit: number, hashes: number): number {
 
 function entryOf(
   { name }: KeyspaceEntry,
+  { query, hasNamedCalls, parse }: PagePlan,
   [ordered, key, answer]: ListedEntry,
   { oversized }: Collected,
 ): ListEntry<unknown, unknown> {
@@ -341,8 +356,10 @@ function entryOf(
     };
   }
   const result = unpackAnswer(answer);
-  if (result instanceof Refusal) throw queryError(result, { keyspace: name });
-  return { key, value: resultValue(result) };
+  if (result instanceof Refusal)
+    throw queryError(result, siteOf({ name, hasNamedCalls }, key, query));
+  const value = resultValue(result);
+  return { key, value: parse === undefined ? value : parseAnswer(parse, value, key) };
 }
 
 function keepsMoving(keyspace: string, index: string): RaftKVError {

@@ -3,7 +3,9 @@
 import { createHash } from "node:crypto";
 import { type Key, keyIdentity, writeKey } from "../../base/codec/key.ts";
 import { Writer } from "../../base/codec/writer.ts";
+import { copyOptions } from "../../base/copy-options.ts";
 import type { RaftKVError } from "../../base/errors.ts";
+import { parseAnswer } from "../../calls/call.ts";
 import { type KeyspaceReplica, Queries } from "../../calls/read/queries.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
@@ -12,6 +14,7 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { DeferredCleanup } from "../../replica/host/cleanup.ts";
 import { CachedKey } from "../../shard/cache/cached-key.ts";
+import { forgetAllChecks } from "../../shard/cache/checked-values.ts";
 import type { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Expiry } from "../../shard/module/expiry.ts";
 import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
@@ -196,6 +199,32 @@ export class LocalKeyspace implements KeyspaceReplica {
     return this.module?.valueQuery;
   }
 
+  /** Whether calls name a function. Without the module, a call of that form is taken for one. */
+  get hasNamedCalls(): boolean {
+    return this.module === undefined || this.checks !== undefined;
+  }
+
+  /** Refuses a command that would fail on every key. @throws `INVALID_ARGUMENT` */
+  checkBulkCommand(call: unknown): void {
+    this.checks?.commands.check(call);
+    this.checks?.schemas?.checkArgument(this.name, call);
+  }
+
+  /** Applies the `output` schema of the function that `call` names, if any, to its answer. */
+  parsed(
+    kind: "command" | "query",
+    key: unknown,
+    call: unknown,
+    answer: Promise<unknown>,
+  ): Promise<unknown> {
+    const parse = this.checks?.outputs?.parserOf(this.name, call);
+    if (parse === undefined) return answer;
+    const ownKey = copyOptions(key);
+    return answer.then((result) =>
+      kind === "command" ? parse(result, ownKey, "applied") : parseAnswer(parse, result, ownKey),
+    );
+  }
+
   /** The current binding, unless the application has since removed the keyspace. */
   get code(): BoundCode | undefined {
     const { module, hook = null, expiry, localReads } = this;
@@ -225,6 +254,7 @@ export class LocalKeyspace implements KeyspaceReplica {
     if (isSame && !isOther) return false;
     this.expiry = nextExpiry;
     this.localReads = nextLocalReads;
+    if (this.module !== undefined && module !== this.module) forgetAllChecks();
     this.module = module;
     this.checks = callChecks(module);
     this.hook = nextHook;

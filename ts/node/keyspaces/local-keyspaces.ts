@@ -233,6 +233,10 @@ export class LocalKeyspaces implements KeyspacesPort {
     return this.byNumber.get(route)?.name;
   }
 
+  hasNamedCalls(route: number): boolean {
+    return this.byNumber.get(route)?.hasNamedCalls === true;
+  }
+
   absence(route: number): RaftKVError | undefined {
     const keyspace = this.byNumber.get(route);
     if (keyspace === undefined) return this.removalError(route);

@@ -11,7 +11,9 @@ import {
   OWN_CALL,
   overloadError,
   queryError,
+  type SiteKeyspace,
   type SnapshotReads,
+  siteOfRead,
   totalTimeoutMs,
 } from "../../calls/call.ts";
 import { REMOTE_READS_MAX } from "../../calls/read/reads.ts";
@@ -268,12 +270,13 @@ class SnapshotRun implements SnapshotReads {
   }
 
   async read(
-    { name: keyspace, number }: SnapshotKeyspaceId,
+    source: SnapshotKeyspaceId & SiteKeyspace,
     hash: number,
     request: Uint8Array,
     call: CallSettings,
   ): Promise<Exclude<Result, Refusal>> {
     this.checkUsable();
+    const { name: keyspace, number } = source;
     const { id, ranges } = this.views;
     const range = ranges.find((it) => it.keyspace === number && it.start <= hash && hash < it.end);
     if (range === undefined) {
@@ -293,7 +296,7 @@ class SnapshotRun implements SnapshotReads {
     if (!(result instanceof Refusal)) return result;
     if (isBeingRestored(result))
       throw this.lose(callError("RESTORE_IN_PROGRESS", "not applied", { keyspace }));
-    if (result.code === "QUERY_FAILED") throw queryError(result, { keyspace });
+    if (result.code === "QUERY_FAILED") throw queryError(result, siteOfRead(source, request));
     throw new RaftKVError("INTERNAL", result.message, { keyspace });
   }
 }

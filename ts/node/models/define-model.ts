@@ -7,6 +7,7 @@ import { refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
+import type { SchemaInput, SchemaOutput, StandardSchema } from "../../base/standard-schema.ts";
 import { checkArguments, validateInput } from "../../base/validation.ts";
 import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
 import { CONTEXT_MEMBERS } from "../../shard/module/command.ts";
@@ -24,6 +25,7 @@ import {
   type RetOf,
   readDefinition,
 } from "./define-value.ts";
+import { ModelSchemas, type Validator } from "./schemas.ts";
 
 /** The last argument of a model's query. It is valid only during the call. */
 export interface ModelQueryContext<K = Key>
@@ -76,9 +78,12 @@ export type DeepWritable<T> = T extends Unstructured
 type Unstructured =
   string | number | bigint | boolean | Date | RegExp | ArrayBuffer | ArrayBufferView;
 
+/** A command or query, without its schemas. */
+type RunOf<Given> = Given extends { readonly run: infer Run } ? Run : Given;
+
 /** A model's functions, as the functions of `defineValue` that they become. */
 export type ModelFunctions<Functions, IsQuery = false> = {
-  [Name in keyof Functions]: Functions[Name] extends (
+  [Name in keyof Functions]: RunOf<Functions[Name]> extends (
     value: never,
     ...rest: infer Rest
   ) => infer Ret
@@ -86,10 +91,65 @@ export type ModelFunctions<Functions, IsQuery = false> = {
         value: never,
         size: never,
         key: never,
-        arg: Rest extends [] ? never : Rest[0],
-      ) => [IsQuery extends true ? DeepWritable<Ret> : Ret]
+        arg: Functions[Name] extends { readonly input: infer Input extends StandardSchema }
+          ? SchemaInput<Input>
+          : Rest extends []
+            ? never
+            : Rest[0],
+      ) => [
+        Functions[Name] extends { readonly output: infer Output extends StandardSchema }
+          ? SchemaOutput<Output>
+          : IsQuery extends true
+            ? DeepWritable<Ret>
+            : Ret,
+      ]
     : never;
 };
+
+/** A command or query with schemas. */
+export interface CheckedFunction<Value, Context, Input> {
+  /** Parses the argument where the function runs. A bad one fails with `INVALID_ARGUMENT`. */
+  readonly input?: Input;
+  /** Parses the result on the caller. A bad one fails with `INVALID_VALUE`, after the command. */
+  readonly output?: StandardSchema;
+  /** The function, which receives the output of `input`. */
+  readonly run: (value: Value, arg: SchemaOutput<Input>, context: Context) => unknown;
+}
+
+/** A model's commands or queries. `Inputs` has the `input` schema of each, which types its `run`. */
+type FunctionsOn<Value, Context, Inputs> = {
+  readonly [Name in keyof Inputs]:
+    | CallableFunction
+    | CheckedFunction<NoInfer<Value>, NoInfer<Context>, Inputs[Name]>;
+} & NoInfer<
+  Record<
+    string,
+    | ((value: Value, arg: never, context: Context) => unknown)
+    | { readonly input?: StandardSchema; readonly output?: StandardSchema; readonly run: unknown }
+  >
+>;
+
+/** A model's value: what its schema accepts, or else what `initial` returns. */
+type ValueOf<Initial, Schema> = [Schema] extends [StandardSchema] ? SchemaInput<Schema> : Initial;
+
+/** TypeScript widens the literals that `initial` returns before it has inferred the schema. */
+type Widened<T> = T extends string
+  ? string
+  : T extends number
+    ? number
+    : T extends bigint
+      ? bigint
+      : T extends boolean
+        ? boolean
+        : T extends Unstructured
+          ? T
+          : T extends ReadonlyMap<unknown, unknown>
+            ? ReadonlyMap<unknown, unknown>
+            : T extends ReadonlySet<unknown>
+              ? ReadonlySet<unknown>
+              : T extends readonly (infer Item)[]
+                ? readonly Widened<Item>[]
+                : { [Name in keyof T]: Widened<T[Name]> };
 
 /** The module that `defineModel` returns. */
 export type Model<Value, K, Commands, Queries, Indexes = AnyIndexTerms> = ValuePerKey<
@@ -104,7 +164,7 @@ export type Model<Value, K, Commands, Queries, Indexes = AnyIndexTerms> = ValueP
 
 /** The names of the functions that return a promise. */
 type AsyncNames<Functions> = {
-  [Name in keyof Functions]: Functions[Name] extends (...input: never) => infer Ret
+  [Name in keyof Functions]: RunOf<Functions[Name]> extends (...input: never) => infer Ret
     ? unknown extends Ret
       ? never
       : Ret extends PromiseLike<unknown>
@@ -113,35 +173,63 @@ type AsyncNames<Functions> = {
     : never;
 }[keyof Functions];
 
+/** The names of the functions that can return what their `output` does not accept. */
+type MismatchedNames<Functions> = {
+  [Name in keyof Functions]: Functions[Name] extends {
+    readonly output: infer Output extends StandardSchema;
+    readonly run: (...input: never) => infer Ret;
+  }
+    ? [Ret] extends [DeepReadonly<SchemaInput<Output>> | Widened<SchemaInput<Output>>]
+      ? never
+      : Name
+    : never;
+}[keyof Functions];
+
 /** Makes a model with such functions fail to compile, with a message that names them. */
-type AsyncRefusal<Names> = [Names] extends [never]
+type Refused<Reason extends string, Names> = [Names] extends [never]
   ? unknown
-  : { readonly "These functions must not be async": Names };
+  : { readonly [_ in Reason]: Names };
 
 /** The argument of `defineModel`. */
-export interface ModelDefinition<Value, K, Commands, Queries, Stored, Indexes>
-  extends ModuleOptions<NoInfer<Value>, NoInfer<K>> {
+export interface ModelDefinition<
+  Initial,
+  K,
+  Commands,
+  Queries,
+  Stored,
+  Indexes,
+  Schema = undefined,
+  CommandInputs = unknown,
+  QueryInputs = unknown,
+> extends ModuleOptions<NoInfer<ValueOf<Initial, Schema>>, NoInfer<K>> {
+  /**
+   * Checks a stored value after `upgrade`, and the value that a command or alarm leaves. A bad one
+   * fails with `INVALID_VALUE`. The schema's output is discarded, so unknown fields are kept.
+   */
+  readonly schema?: Schema;
   /** The value that a command on a missing key starts from. It must be an object, and is copied. */
-  readonly initial: (key: K) => Value;
+  readonly initial: (
+    key: K,
+  ) => Initial &
+    NoInfer<[Schema] extends [StandardSchema] ? Widened<SchemaInput<Schema>> : unknown>;
   /**
    * Converts a stored value to the current shape, before any other function receives it. It must
    * return a current value as it is, and must not modify its argument. The next command stores
    * the result. Hooks and watches receive stored values, typed as this function's parameter.
    */
-  readonly upgrade?: (stored: Stored) => NoInfer<Value>;
+  readonly upgrade?: (
+    stored: Stored,
+  ) => NoInfer<[Schema] extends [StandardSchema] ? Widened<SchemaInput<Schema>> : Initial>;
   /** Functions that change the value in place. If one throws, its changes are discarded. */
   readonly commands: Commands &
-    NoInfer<Record<string, (value: Value, arg: never, context: ModelContext<K>) => unknown>>;
+    FunctionsOn<ValueOf<Initial, Schema>, ModelContext<K>, CommandInputs>;
   /** Functions that read the value. They are not called for a missing key. */
   readonly queries?: Queries &
-    NoInfer<
-      Record<
-        string,
-        (value: DeepReadonly<Value>, arg: never, context: ModelQueryContext<K>) => unknown
-      >
-    >;
+    FunctionsOn<DeepReadonly<ValueOf<Initial, Schema>>, ModelQueryContext<K>, QueryInputs>;
   /** Changes the value in place when an alarm is due. See `ValuePerKey.alarm`. */
-  readonly alarm?: NoInfer<(value: Value, name: string, context: ModelContext<K>) => void>;
+  readonly alarm?: NoInfer<
+    (value: ValueOf<Initial, Schema>, name: string, context: ModelContext<K>) => void
+  >;
   /** Indexes by name: a list of fields, or `{ fields, unique }`. They read the stored values. */
   readonly indexes?: Indexes;
 }
@@ -152,6 +240,7 @@ export interface ModelDefinition<Value, K, Commands, Queries, Stored, Indexes>
  *
  * A command on a missing key creates it, unless the command throws or calls `context.delete()`.
  * Functions must be synchronous and free of side effects, because they may run more than once.
+ * A function may be given as `{ input, output, run }`, with schemas for its argument and result.
  * Every call has a load of 1, and every value a size of 1.
  *
  * @param model - The initial value, commands, queries and indexes. Annotate the key in `initial`
@@ -168,32 +257,60 @@ export interface ModelDefinition<Value, K, Commands, Queries, Stored, Indexes>
  * ```
  */
 export function defineModel<
-  Value extends object,
+  Initial extends object,
   K = Key,
   Commands = unknown,
   Queries = unknown,
-  Stored = DeepReadonly<Value>,
-  const Indexes extends IndexDeclarations<FieldOf<Value>> = Record<never, never>,
+  Schema extends StandardSchema<object, unknown> | undefined = undefined,
+  Stored = DeepReadonly<ValueOf<Initial, Schema>>,
+  const Indexes extends IndexDeclarations<FieldOf<ValueOf<Initial, Schema>>> = Record<never, never>,
+  CommandInputs = unknown,
+  QueryInputs = unknown,
 >(
-  model: ModelDefinition<Value, K, Commands, Queries, Stored, Indexes> &
-    NoInfer<AsyncRefusal<AsyncNames<Commands> | AsyncNames<Queries>>>,
+  model: ModelDefinition<
+    Initial,
+    K,
+    Commands,
+    Queries,
+    Stored,
+    Indexes,
+    Schema,
+    CommandInputs,
+    QueryInputs
+  > &
+    NoInfer<
+      Refused<"These functions must not be async", AsyncNames<Commands> | AsyncNames<Queries>> &
+        Refused<
+          "These functions must return what their output accepts",
+          MismatchedNames<Commands> | MismatchedNames<Queries>
+        >
+    >,
 ): Model<
-  [Stored] extends [DeepReadonly<Value>] ? Value : Value | Stored,
+  [Stored] extends [DeepReadonly<ValueOf<Initial, Schema>>]
+    ? ValueOf<Initial, Schema>
+    : ValueOf<Initial, Schema> | Stored,
   K,
   ModelFunctions<Commands>,
   ModelFunctions<Queries, true>,
-  IndexTerms<Value, Indexes>
+  IndexTerms<ValueOf<Initial, Schema>, Indexes>
 > {
   checkArguments(arguments, {
     usage: "defineModel(model)",
     remedy: "Put indexes and other members into the first argument.",
   });
   return validateInput("INVALID_MODULE", "The model", () => {
-    const definition = readDefinition("defineModel", model, ["initial", "upgrade"], {});
+    const schemas = new ModelSchemas();
+    const definition = readDefinition("defineModel", model, {
+      callbacks: ["initial", "upgrade"],
+      members: ["schema"],
+      defaultQueries: {},
+      unwrap: (name, given) => schemas.readFunction(name, given),
+    });
+    schemas.readValueSchema(model.schema);
     const { commands, queries, callbacks } = definition;
     checkMethodNames(definition);
     const sources = [...commands, ...queries, ...Object.entries(callbacks)];
-    return new NamedModule(asValueDefinition(definition), sources);
+    return new NamedModule(asValueDefinition(definition, schemas), sources, schemas);
   }) as never;
 }
 
@@ -209,7 +326,10 @@ function checkMethodNames({ commands, queries }: Definition): void {
 }
 
 /** Gives a model's functions the signatures of `ValuePerKey`. */
-function asValueDefinition({ commands, queries, callbacks, settings }: Definition): Definition {
+function asValueDefinition(
+  { commands, queries, callbacks, settings }: Definition,
+  { value: check, inputs, outputs }: ModelSchemas,
+): Definition {
   const { initial, upgrade, alarm, resolveRestoreConflict: resolve } = callbacks;
   if (initial === undefined) {
     const message =
@@ -218,42 +338,97 @@ function asValueDefinition({ commands, queries, callbacks, settings }: Definitio
   }
   const current = (stored: unknown) =>
     upgrade === undefined ? stored : checkObject("upgrade", upgrade(stored));
-  const toRead = (stored: unknown) => {
+  const load = (stored: unknown, name?: string) => {
     const value = current(stored);
+    check?.loaded(stored, value, name);
+    return value;
+  };
+  const toRead = (stored: unknown, name?: string) => {
+    const value = load(stored, name);
     return value === stored ? value : withOwnParts(value as object, stored);
   };
-  // Without the copy, commands would change any default object that is shared between keys.
-  const toChange = (stored: unknown, key: unknown) => {
-    const value = stored === undefined ? checkObject("initial", initial(key)) : current(stored);
-    return value === stored ? value : copyValue(value);
-  };
   const asCommand =
-    (run: AnyFunction): AnyFunction =>
+    (run: AnyFunction, name?: string): AnyFunction =>
     (stored, _size, key, arg, outer) => {
       const exists = stored !== undefined;
-      const value = toChange(stored, key);
-      if (value !== stored) noteReceiver(value);
       const context = new Context(outer as CommandContext, key, exists, true);
+      let value: unknown;
+      try {
+        value = exists ? load(stored, name) : checkObject("initial", initial(key));
+      } catch (failure) {
+        if (!exists || check === undefined) throw failure;
+        return [deleteUnread(run, arg, context, failure), 1, undefined, 1];
+      }
+      if (value !== stored) {
+        // Without the copy, commands would change any default object that is shared between keys.
+        value = copyValue(value);
+        noteReceiver(value);
+      }
       const result = run(value, arg, context);
-      return [result, 1, context.isDeleted ? undefined : value, 1];
+      if (context.isDeleted) return [result, 1, undefined, 1];
+      // The runner refuses a promise, and handles its rejection.
+      if (check !== undefined && !isPromise(result)) check.changed(value as object, name);
+      return [result, 1, value, 1];
     };
   const asQuery =
-    (run: AnyFunction): AnyFunction =>
-    (stored, _size, key, arg, outer) => [
-      run(toRead(stored), arg, new Context(outer as CommandContext, key, true, false)),
-      1,
-    ];
+    (run: AnyFunction, name: string): AnyFunction =>
+    (stored, _size, key, arg, outer) => {
+      const value = toRead(stored, name);
+      const result = run(value, arg, new Context(outer as CommandContext, key, true, false));
+      // The caller would take it for a missing key.
+      if (result === undefined) outputs.get(name)?.parse(result, "result", name);
+      return [result, 1];
+    };
+  const adapted = (functions: Definition["commands"], adapt: typeof asQuery) =>
+    new Map(
+      [...functions].map(([name, run]) => [
+        name,
+        withInput(adapt(run, name), inputs.get(name), name),
+      ]),
+    );
   return {
-    commands: new Map([...commands].map(([name, run]) => [name, asCommand(run)])),
-    queries: new Map([...queries].map(([name, run]) => [name, asQuery(run)])),
+    commands: adapted(commands, asCommand),
+    queries: adapted(queries, asQuery),
     callbacks: {
       ...(alarm && { alarm: asCommand(alarm) }),
       ...(resolve && {
         resolveRestoreConflict: (now, saved, key) => resolve(toRead(now), toRead(saved), key),
       }),
+      ...(check && {
+        checkImported: (value) => check.check(current(copyValue(value)), "imported value"),
+      }),
     },
     settings,
   };
+}
+
+function withInput(run: AnyFunction, input: Validator | undefined, name: string): AnyFunction {
+  if (input === undefined) return run;
+  return (stored, size, key, arg, context) =>
+    run(stored, size, key, input.parse(arg, "argument", name), context);
+}
+
+/**
+ * Runs a command on a key whose value cannot be loaded, and returns its result if it deletes the
+ * key without reading the value. Otherwise it throws `failure`.
+ */
+function deleteUnread(run: AnyFunction, arg: unknown, context: Context, failure: unknown): unknown {
+  let isRead = false;
+  const trap = () => {
+    isRead = true;
+    throw failure;
+  };
+  const value = new Proxy({}, new Proxy({}, { get: () => trap }));
+  try {
+    const result = run(value, arg, context);
+    ignoreRejection(result);
+    // The result may contain the value.
+    const copy = copyValue(result);
+    if (context.isDeleted && !isRead) return copy;
+  } catch (thrown) {
+    ignoreRejection(thrown);
+  }
+  throw failure;
 }
 
 /**

@@ -2,6 +2,7 @@
  * Modules built from named functions. A call is `{ add: 5 }`, or `"reset"` without an argument.
  * That encoding is stored in logs and must not change.
  */
+
 import type { Key as AnyKey } from "../../base/codec/key.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
@@ -12,10 +13,12 @@ import {
   noSuchName,
   validateInput,
 } from "../../base/validation.ts";
+import type { OutputChecks } from "../../calls/call.ts";
 import type { CallOptions, CommandOptions } from "../../config/options/call-options.ts";
 import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
 import type { ListEntry, ListOptions, ListPage } from "../../config/options/list-options.ts";
 import type { WaitOptions } from "../../config/options/wait-options.ts";
+import { nameIn } from "../../shard/module/call-name.ts";
 import type {
   CommandContext,
   CommandOutcome,
@@ -23,6 +26,7 @@ import type {
   ValuePerKey,
 } from "../../shard/module/module.ts";
 import { type ParameterUse, parameterUse } from "./parameter-use.ts";
+import type { ModelSchemas } from "./schemas.ts";
 
 /** A named command: `ValuePerKey.command` with its own argument type. */
 export type CommandFunction<Value, Key> = (
@@ -243,10 +247,17 @@ export interface CallCheck {
   check(call: unknown): void;
 }
 
-/** The call validators of a module with named functions, or `undefined` for other modules. */
-export function callChecks(
-  module: ValuePerKey,
-): { readonly commands: CallCheck; readonly queries: CallCheck } | undefined {
+/** What a caller checks of a module with named functions. */
+export interface CallChecks {
+  readonly commands: CallCheck;
+  readonly queries: CallCheck;
+  readonly schemas: ModelSchemas | undefined;
+  /** Set if any function has an `output` schema. */
+  readonly outputs: OutputChecks | undefined;
+}
+
+/** The checks of a module with named functions, or `undefined` for other modules. */
+export function callChecks(module: ValuePerKey): CallChecks | undefined {
   return module instanceof NamedModule ? module : undefined;
 }
 
@@ -283,16 +294,25 @@ export interface Definition {
 const CALLBACKS = ["alarm", "resolveRestoreConflict"];
 const SETTINGS = ["kind", "version", "copies", "indexes"];
 
+/** What `defineModel` accepts beyond `defineValue`. */
+export interface DefinitionExtras {
+  readonly callbacks?: readonly string[];
+  /** The members that the caller reads itself. */
+  readonly members?: readonly string[];
+  readonly defaultQueries?: object;
+  /** Returns the function of a command or query that is given as an object. */
+  readonly unwrap?: (name: string, given: Readonly<Record<string, unknown>>) => unknown;
+}
+
 /** Checks the members of a definition, so that none is ignored. @throws `INVALID_MODULE` */
 export function readDefinition(
   caller: string,
   given: unknown,
-  furtherCallbacks: readonly string[] = [],
-  defaultQueries?: object,
+  extras: DefinitionExtras = {},
 ): Definition {
   const members = Object(given) as Readonly<Record<string, unknown>>;
-  const callbackNames = [...furtherCallbacks, ...CALLBACKS];
-  const known = ["commands", "queries", ...callbackNames, ...SETTINGS];
+  const callbackNames = [...(extras.callbacks ?? []), ...CALLBACKS];
+  const known = ["commands", "queries", ...(extras.members ?? []), ...callbackNames, ...SETTINGS];
   const defined = (names: readonly string[]) =>
     names.flatMap((name) => (members[name] === undefined ? [] : [[name, members[name]] as const]));
   const own = isRecord(given) ? defined(Object.keys(given)) : [];
@@ -300,8 +320,8 @@ export function readDefinition(
   if (unknown !== undefined) {
     throw new RaftKVError("INVALID_MODULE", noSuchName(`${caller} option`, unknown[0], known));
   }
-  const commands = readFunctions(caller, "command", members.commands);
-  const queries = readFunctions(caller, "query", members.queries ?? defaultQueries);
+  const commands = readFunctions(caller, "command", members.commands, extras);
+  const queries = readFunctions(caller, "query", members.queries ?? extras.defaultQueries, extras);
   const callbacks = defined(callbackNames);
   for (const [name, callback] of callbacks) {
     if (typeof callback === "function") continue;
@@ -316,8 +336,15 @@ export function readDefinition(
   };
 }
 
-function readFunctions(caller: string, kind: string, given: unknown): Map<string, AnyFunction> {
-  const functions = isRecord(given) ? Object.entries(given) : [];
+function readFunctions(
+  caller: string,
+  kind: string,
+  given: unknown,
+  { unwrap }: DefinitionExtras,
+): Map<string, AnyFunction> {
+  const functions = Object.entries(isRecord(given) ? given : {}).map(
+    ([name, it]) => [name, unwrap && isRecord(it) ? unwrap(name, it) : it] as const,
+  );
   const wrong = functions.find(([, it]) => typeof it !== "function");
   if (isRecord(given) && wrong === undefined) return new Map(functions as [string, AnyFunction][]);
   const problem = wrong
@@ -333,16 +360,20 @@ export class NamedModule implements ValuePerKey {
   readonly queries: Functions<QueryOutcome<unknown>>;
   /** What the application wrote, which differs from what runs if that is a wrapper. */
   readonly sources: readonly Source[];
+  readonly schemas: ModelSchemas | undefined;
+  readonly outputs: OutputChecks | undefined;
 
   /** The position of the call's argument among the parameters of the `sources`. */
   private readonly argumentAt: number;
 
   /** `sources` are the functions of a model. */
-  constructor(definition: Definition, sources?: readonly Source[]) {
+  constructor(definition: Definition, sources?: readonly Source[], schemas?: ModelSchemas) {
     const { commands, queries, callbacks, settings } = definition;
     this.commands = new Functions("command", commands);
     this.queries = new Functions("query", queries);
     this.sources = sources ?? [...commands, ...queries];
+    this.schemas = schemas;
+    this.outputs = schemas?.hasOutputs ? schemas : undefined;
     this.argumentAt = sources === undefined ? 3 : 1;
     Object.assign(this, callbacks, settings);
   }
@@ -350,7 +381,8 @@ export class NamedModule implements ValuePerKey {
   /** What the command or query of this name does with the call's argument. */
   argumentUse(name: string): ParameterUse {
     const source = this.sources.find(([it]) => it === name);
-    return source === undefined ? "used" : parameterUse(source[1], this.argumentAt);
+    const isChecked = this.schemas?.inputs.has(name);
+    return source === undefined || isChecked ? "used" : parameterUse(source[1], this.argumentAt);
   }
 
   command: Run<CommandOutcome<unknown, unknown>> = (value, size, key, call, context) =>
@@ -403,12 +435,4 @@ class Functions<Outcome> implements CallCheck {
     const listed = names.length === 2 ? `${first} and ${second}` : `such as ${first} and ${second}`;
     return `A ${kind} is { name: argument } with one name, but this one has ${names.length} names, ${listed}. Make one call for each, or combine them with atomic().`;
   }
-}
-
-/** The function name in a call: the string itself, or the object's only key. */
-function nameIn(call: unknown): string | undefined {
-  if (typeof call === "string") return call;
-  if (!isRecord(call)) return undefined;
-  const names = Object.keys(call);
-  return names.length === 1 ? names[0] : undefined;
 }

@@ -1,11 +1,12 @@
 /** Identifies the code of a module, so that nodes can compare theirs. */
 import { createHash } from "node:crypto";
 import type { ValuePerKey } from "../../shard/module/module.ts";
-import { functionsOf } from "./define-value.ts";
+import { callChecks, functionsOf } from "./define-value.ts";
 
 /**
  * A short hash of a module's kind and the source text of its functions, ignoring whitespace and
- * their order. It cannot see captured variables, or other functions that they call.
+ * their order, and of a model's schemas. It cannot see captured variables, other functions that they
+ * call, or a schema's refinements and transformations.
  *
  * A built-in module is identified by its version instead, because its text differs between the
  * package's bundles, and in an application's own.
@@ -21,5 +22,5 @@ function sourcesOf(module: ValuePerKey): string[] {
   const sources = [...functionsOf(module), ["alarm", module.alarm]].flatMap(([name, run]) =>
     typeof run === "function" ? [`${name}:${Function.prototype.toString.call(run)}`] : [],
   );
-  return sources.sort();
+  return [...sources, ...(callChecks(module)?.schemas?.describe() ?? [])].sort();
 }

@@ -357,12 +357,15 @@ export class NodeAdminPorts implements AdminPorts {
   }
 
   command(keyspace: string, key: Key, argument: unknown, id?: string): Promise<unknown> {
-    const { number } = this.keyspaces.get(keyspace);
-    return this.core.client.command(number, key, argument, resolveCommandOptions({ id }));
+    const local = this.keyspaces.get(keyspace);
+    const call = resolveCommandOptions({ id });
+    const answer = this.core.client.command(local.number, key, argument, call);
+    return local.parsed("command", key, argument, answer);
   }
 
   query(keyspace: string, key: Key, argument: unknown): Promise<unknown> {
-    return this.keyspaces.get(keyspace).queries.query(key, argument);
+    const local = this.keyspaces.get(keyspace);
+    return local.parsed("query", key, argument, local.queries.query(key, argument));
   }
 
   checkFollows(): void {

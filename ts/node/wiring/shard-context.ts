@@ -17,13 +17,20 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
   const waitsOf = (node: number) => (node === caller.nodeId ? caller : core).reads.waits;
   const failed = (error: unknown) => {
     const subject = `commands of ${group}`;
-    const { code, message, cause } = asError(error);
-    if (code !== "COMMAND_FAILED") core.warn(`${subject} failed`, error);
+    const { code, message, cause, key, function: name, issues } = asError(error);
+    if (code !== "COMMAND_FAILED" && issues === undefined) core.warn(`${subject} failed`, error);
     else
       reportCallbackFailure(
         core,
         subject,
-        new RaftKVError(code, `${subject} failed: ${message}`, { keyspace, group, cause }),
+        new RaftKVError(code, `${subject} failed: ${message}`, {
+          keyspace,
+          group,
+          key,
+          function: name,
+          issues,
+          cause,
+        }),
       );
     if (code === "DATA_CORRUPTED") void transferLeadership(core, group);
   };

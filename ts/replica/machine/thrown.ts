@@ -4,9 +4,11 @@
  * The original is never exposed, because it may reference replicated state. The copy is never
  * replicated, because stacks differ between nodes. These functions never throw.
  */
-import { decodeValue, encodeValue } from "../../base/codec/value.ts";
+
+import { decodeValue, encodeValue, encodeWithin } from "../../base/codec/value.ts";
 import { withoutStack } from "../../base/errors.ts";
 import { THROWN_MESSAGE_CHARACTERS_MAX } from "../../base/limits.ts";
+import { copyIssues } from "../../base/standard-schema.ts";
 
 /** Length to which the stack of a module's error is truncated for the caller. */
 export const THROWN_STACK_CHARACTERS_MAX = 8192;
@@ -15,6 +17,10 @@ export const THROWN_STACK_CHARACTERS_MAX = 8192;
 export const THROWN_DETAILS_BYTES_MAX = 16 * 1024;
 /** The causes below the thrown error that are copied. A chain may be cyclic. */
 const CAUSES_MAX = 4;
+/** The errors of a list that keep their stacks, which would leave no room for the others. */
+const LISTED_STACKS_MAX = 3;
+/** The name under which a list of errors is sent, as an error with numbered properties. */
+const LIST = "(list)";
 
 /** A property of an error: its encoded value, or the copy of an error. */
 type ThrownProperty = readonly [name: string, value: Uint8Array | ThrownText];
@@ -60,27 +66,24 @@ export function thrownText(thrown: unknown, hasStack = true): ThrownText | undef
   return withProperties(text, thrown, { bytes: THROWN_DETAILS_BYTES_MAX }, 0);
 }
 
+/** The bytes that are left for properties. */
+interface Budget {
+  bytes: number;
+}
+
 /** Adds the storable properties that fit the budget. The others are left out. */
 function withProperties(
   text: ThrownText | undefined,
   error: unknown,
-  budget: { bytes: number },
+  budget: Budget,
   depth: number,
 ): ThrownText | undefined {
   if (text === undefined || text.length === 1) return text;
   const properties: ThrownProperty[] = [];
   for (const name of propertyNames(error as object)) {
     try {
-      const value: unknown = Reflect.get(error as object, name);
-      if (value === undefined || (Error.isError(value) && depth === CAUSES_MAX)) continue;
-      const copy = Error.isError(value) ? stringsOf(value, true) : encodeValue(value);
-      const content = copy instanceof Uint8Array ? copy : (copy ?? []).join("");
-      const bytes = Buffer.byteLength(name) + Buffer.byteLength(content);
-      if (copy === undefined || bytes > budget.bytes) continue;
-      budget.bytes -= bytes;
-      const whole =
-        copy instanceof Uint8Array ? copy : withProperties(copy, value, budget, depth + 1);
-      properties.push([name, whole as ThrownProperty[1]]);
+      const copy = copyProperty(name, Reflect.get(error as object, name), budget, depth);
+      if (copy !== undefined) properties.push([name, copy]);
     } catch {
       // The property is not storable, or its getter throws.
     }
@@ -88,11 +91,61 @@ function withProperties(
   return [...text, ...properties] as ThrownText;
 }
 
-/** `code` comes first so that it always fits. It may be inherited, as in a `DOMException`. */
+function copyProperty(
+  name: string,
+  value: unknown,
+  budget: Budget,
+  depth: number,
+  hasStack = true,
+): ThrownProperty[1] | undefined {
+  if (value === undefined) return undefined;
+  const fits = (content: string | Uint8Array) => {
+    const bytes = Buffer.byteLength(name) + Buffer.byteLength(content);
+    if (bytes > budget.bytes) return false;
+    budget.bytes -= bytes;
+    return true;
+  };
+  if (Error.isError(value)) {
+    const text = depth === CAUSES_MAX ? undefined : stringsOf(value, hasStack);
+    return text && fits(text.join("")) ? withProperties(text, value, budget, depth + 1) : undefined;
+  }
+  if (name === "errors" && Array.isArray(value) && value.some(Error.isError))
+    return depth < CAUSES_MAX - 1 ? copyErrors(value, budget, depth + 1) : undefined;
+  const isIssues = name === "issues" && Array.isArray(value);
+  const encoded = isIssues ? encodeIssues(value, budget.bytes - name.length) : encodeValue(value);
+  return fits(encoded) ? encoded : undefined;
+}
+
+/** The first errors of a list. Encoding them would lose properties such as `code`. */
+function copyErrors(errors: readonly unknown[], budget: Budget, depth: number): ThrownText {
+  const items: ThrownProperty[] = [];
+  for (const [at, error] of errors.entries()) {
+    const copy = copyProperty(String(at), error, budget, depth, at < LISTED_STACKS_MAX);
+    if (copy === undefined) break;
+    items.push([String(at), copy]);
+  }
+  return [LIST, "", "", ...items];
+}
+
+/** A validator's issues, reduced to their standard form if they are too large or not storable. */
+function encodeIssues(issues: readonly unknown[], bytesMax: number): Uint8Array {
+  try {
+    const whole = encodeWithin(issues, bytesMax);
+    if (whole !== null) return whole;
+  } catch {
+    // Valibot's issues contain functions.
+  }
+  return encodeValue(copyIssues(issues));
+}
+
+/**
+ * `code` and the lists come first so that they fit. They may be inherited, as in a `DOMException`,
+ * or not enumerable, as in a `ZodError` and an `AggregateError`.
+ */
 function propertyNames(error: object): Iterable<string> {
   try {
     const own = Object.keys(error).filter((name) => !STRINGS.includes(name));
-    return new Set(["code", ...own, "cause"]);
+    return new Set(["code", "issues", "errors", ...own, "cause"]);
   } catch {
     return [];
   }
@@ -119,11 +172,15 @@ function stringsOf(thrown: unknown, hasStack: boolean): ThrownText | undefined {
 export function causeOf(text: ThrownText | undefined): Error | string | undefined {
   if (text === undefined || text.length === 1) return text?.[0];
   const [name, message, stack, ...properties] = text;
-  const error = withoutStack(() => new (KINDS.get(name) ?? Error)(message));
+  const error = withoutStack(() =>
+    name === "AggregateError"
+      ? new AggregateError([], message)
+      : new (KINDS.get(name) ?? Error)(message),
+  );
   if (error.name !== name) Object.defineProperty(error, "name", { ...HIDDEN, value: name });
   for (const [property, copy] of properties) {
     try {
-      const value = copy instanceof Uint8Array ? decodeValue(copy) : causeOf(copy);
+      const value = propertyOf(copy);
       const enumerable = property !== "cause";
       Object.defineProperty(error, property, {
         writable: true,
@@ -138,6 +195,12 @@ export function causeOf(text: ThrownText | undefined): Error | string | undefine
   // Redefining the property would first format the stack that it replaces.
   error.stack = stack as string;
   return error;
+}
+
+function propertyOf(copy: ThrownProperty[1]): unknown {
+  if (copy instanceof Uint8Array) return decodeValue(copy);
+  if (copy[0] !== LIST) return causeOf(copy);
+  return (copy.slice(STRINGS.length) as ThrownProperty[]).map(([, item]) => propertyOf(item));
 }
 
 const MAKE_STACK = Symbol("make stack");

@@ -1,4 +1,5 @@
 /** Stores values with large Maps entry by entry. */
+
 import {
   ChunkedEncoding,
   type MapLocation,
@@ -11,6 +12,7 @@ import { decodeValue } from "../../base/codec/value.ts";
 import { hasBytes, Writer } from "../../base/codec/writer.ts";
 import { CHUNKED_MAP_ENTRIES_MIN, WRITER_BYTES_MAX } from "../../base/limits.ts";
 import type { ValueChunk } from "../format/entry.ts";
+import { forgetCheck } from "./checked-values.ts";
 import { WatchedMap } from "./watched-map.ts";
 import { decodedWeight } from "./weight.ts";
 
@@ -275,6 +277,7 @@ export class ChunkedValue {
 
   /** Applies the chunks captured by another copy of the same value. */
   follow(chunks: readonly ValueChunk[], apply: typeof WatchedMap.follow = WatchedMap.follow): void {
+    forgetCheck(this.root);
     const rest = this.segments();
     let isOther = false;
     for (const [number, content] of chunks) {

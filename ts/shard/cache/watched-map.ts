@@ -1,11 +1,21 @@
 /** Change tracking and write protection for the Maps of a chunked value. */
-import { freeze, GUARDS_ITSELF, isObject, Loan, thawed } from "../../base/codec/loan.ts";
+import {
+  freeze,
+  GUARDS_ITSELF,
+  isObject,
+  Loan,
+  mutableCopy,
+  thawed,
+} from "../../base/codec/loan.ts";
 import { ignorePrivateFields } from "../../base/codec/private-state.ts";
 import { refuseChange, refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { detachString } from "../../base/codec/text.ts";
 
 /** Captured because `super` is slow here; see `refuseNewProperties`. */
 const BUILT_IN: Map<unknown, unknown> = Map.prototype;
+
+/** Whether `WatchedMap.inspect` is running. */
+let isInspecting = false;
 
 /** The tracking state of one Map. */
 export class MapTracking {
@@ -69,6 +79,20 @@ export class WatchedMap extends Map<unknown, unknown> {
   constructor() {
     super();
     Object.freeze(this);
+  }
+
+  /**
+   * Runs code that reads whole Maps, such as a schema. It gets copies of the entries, which do not
+   * count as touched, and cannot change the Maps.
+   */
+  static inspect(read: () => void): void {
+    const outer = isInspecting;
+    isInspecting = true;
+    try {
+      read();
+    } finally {
+      isInspecting = outer;
+    }
   }
 
   /** A read-only Map with the current entries, whose objects it shares. */
@@ -212,6 +236,7 @@ export class WatchedMap extends Map<unknown, unknown> {
   /** An entry's value as application code may have it. */
   #handOut(key: unknown, value: unknown): unknown {
     if (!isObject(value)) return value;
+    if (isInspecting) return mutableCopy(value);
     const notes = this.#notes;
     if (!notes.isWatching) {
       this.#freeze();
@@ -228,7 +253,7 @@ export class WatchedMap extends Map<unknown, unknown> {
   #isOpen(): boolean {
     const notes = this.#notes;
     if (!notes.hasObjects) return true;
-    if (notes.isWatching) return false;
+    if (notes.isWatching || isInspecting) return false;
     this.#freeze();
     return !notes.needsCopies && !Loan.copiesAll;
   }
@@ -256,7 +281,7 @@ export class WatchedMap extends Map<unknown, unknown> {
   }
 
   #notesForChange(method: string): MapTracking {
-    return this.#notes.isWatching ? this.#notes : refuseChange(method);
+    return this.#notes.isWatching && !isInspecting ? this.#notes : refuseChange(method);
   }
 
   #note(key: unknown, value: unknown): void {

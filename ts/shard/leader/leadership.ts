@@ -1,6 +1,7 @@
 /** Runs a shard's leader: from its election, through each turn, until it steps down. */
 
 import { identityOfEncoded } from "../../base/codec/key.ts";
+import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { atTickEnd } from "../../base/flow/scheduler.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
@@ -10,6 +11,7 @@ import type { CommittedKey } from "../cache/committed.ts";
 import type { Call } from "../commands/calls.ts";
 import { isDiscarded, readApplyResult, type StepCommand } from "../format/entry.ts";
 import type { ShardObserver } from "../module/observer.ts";
+import { schemaFailureIn } from "../module/schema-refusal.ts";
 import type { CommandId } from "../protocol/command-id.ts";
 import type { ShardReply } from "../protocol/requests.ts";
 import { ControlEntries } from "./control-entries.ts";
@@ -107,10 +109,7 @@ export class Leadership {
         this.bulk.advance();
       },
       failed: (error) => this.fail(error),
-      alarmFailed: ({ message, thrown }) =>
-        context.failed(
-          new RaftKVError("COMMAND_FAILED", `an alarm: ${message}`, { cause: thrown }),
-        ),
+      alarmFailed: (refusal, key) => context.failed(warningOf("an alarm", refusal, key)),
     });
     this.scanner = new ExpiryScanner({
       hasExpiryHook: () => shard.observer?.expired !== undefined,
@@ -127,6 +126,7 @@ export class Leadership {
     this.bulk = new BulkOperations({
       now: () => this.clock.now(),
       engine,
+      keyspace: shard.keyspace,
       group,
       keys,
       queues: this.queues,
@@ -141,10 +141,8 @@ export class Leadership {
       outside: (hash) => shard.outside(hash),
       settled: (call, result) => this.dispatcher.settled(call, result),
       cleared: (hash) => context.subscriptions.changed(hash),
-      refused: ({ message, thrown }, count) => {
-        const what = `a command on all keys, on ${count} of them: ${message}`;
-        context.failed(new RaftKVError("COMMAND_FAILED", what, { cause: thrown }));
-      },
+      refused: (refusal, count) =>
+        context.failed(warningOf(`a command on all keys, on ${count} of them`, refusal)),
     });
     const { queues, bulk, clock } = this;
     this.control = new ControlEntries(context, queues, bulk, clock);
@@ -568,4 +566,11 @@ export class Leadership {
 
 function hasTransactions(): Refusal {
   return new Refusal("REJECTED", "the shard has unfinished transactions");
+}
+
+/** The warning for a refusal. Its message is logged, so it leaves out a schema's issues. */
+function warningOf(source: string, { message, thrown }: Refusal, key?: unknown): RaftKVError {
+  const { code = "COMMAND_FAILED", summary = message, details } = schemaFailureIn(message) ?? {};
+  const site = { ...details, key: copyValue(key), cause: thrown };
+  return new RaftKVError(code, `${source}: ${summary}`, site);
 }

@@ -18,6 +18,7 @@ import { describeOwner } from "./describe-key.ts";
 import { ALARM, validateExpiryTime } from "./expiry.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import { OutsideCheck } from "./outside-objects.ts";
+import { SchemaViolation, schemaRefusal } from "./schema-refusal.ts";
 import type { TermChecks } from "./term-checks.ts";
 import { WorkMeter } from "./work-meter.ts";
 
@@ -231,7 +232,14 @@ export function alarmModule(module: ValuePerKey): ValuePerKey {
   };
 }
 
-function commandFailed(keyspace: string, key: unknown, problem: string, thrown: unknown): Refusal {
+/** The refusal of a write on which application code has failed. */
+export function commandFailed(
+  keyspace: string,
+  key: unknown,
+  problem: string,
+  thrown: unknown,
+): Refusal {
+  if (SchemaViolation.is(thrown)) return schemaRefusal("COMMAND_FAILED", keyspace, key, thrown);
   const name = describeOwner(keyspace, key);
   return new Refusal("COMMAND_FAILED", `command of ${name}: ${problem}`, undefined, thrown);
 }

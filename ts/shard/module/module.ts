@@ -128,6 +128,8 @@ export interface ValuePerKey<
   asPut?(key: Key, arg: Command): Put<Value> | undefined;
   /** @internal Keys and arguments are generated, so a repeated transaction has other ones. */
   readonly generatesCalls?: boolean | undefined;
+  /** @internal Throws if an import must not store a value. */
+  checkImported?(value: Value): void;
   /** @internal Recognizes a command that never changes its key. */
   readonly isCheck?: ((argument: unknown) => boolean) | undefined;
   /**

@@ -10,6 +10,7 @@ import { describeOwner } from "./describe-key.ts";
 import { isIsolated } from "./isolation.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import type { ShardObserver } from "./observer.ts";
+import { SchemaViolation, schemaRefusal } from "./schema-refusal.ts";
 import { mayWriteSilently } from "./sloppy-mode.ts";
 import { TRIAL_BYTES, Trials } from "./trials.ts";
 
@@ -185,6 +186,7 @@ function queryFailed(
   fault: string,
   cause?: unknown,
 ): Refusal {
+  if (SchemaViolation.is(cause)) return schemaRefusal("QUERY_FAILED", keyspace, entry.key, cause);
   const name = describeOwner(keyspace, entry.key);
   return new Refusal("QUERY_FAILED", `query of ${name}: ${fault}`, undefined, cause);
 }

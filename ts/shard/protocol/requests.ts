@@ -45,6 +45,8 @@ export interface ConflictRule {
   readonly keepExisting?: boolean | undefined;
   /** With `overwrite`: an expired entry deletes its key. */
   readonly exact?: boolean | undefined;
+  /** The values come from an import, so the leader writes nothing if its schema refuses one. */
+  readonly isImport?: boolean | undefined;
   /** The leader writes nothing unless the restore with this token blocks keys there. */
   readonly owner?: string | undefined;
 }

@@ -4,6 +4,7 @@ import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
 import { VALUE_TYPE } from "../../admin/http/route.ts";
 import { decodeMessage } from "../../base/codec/value.ts";
+import type { RaftKVError } from "../../base/errors.ts";
 import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
 import { findAdminToken } from "../../config/options/generated-credentials.ts";
 import { findCertificateProblem } from "../../replica/addon/pem.ts";
@@ -37,6 +38,8 @@ export class CallFailed extends Error {
   readonly action: string;
   /** As `RaftKVError.outcome`. */
   readonly outcome: string | undefined;
+  /** As `RaftKVError.issues`. */
+  issues: RaftKVError["issues"];
 
   constructor(code: string, message: string, action = "retry", outcome?: string) {
     super(message);
@@ -120,7 +123,14 @@ export class Connection {
     const fullMessage = [message, this.adviceOnRefusal(code, String(message))]
       .filter(Boolean)
       .join("; ");
-    throw new CallFailed(String(code), fullMessage, String(action), error?.outcome?.toString());
+    const failure = new CallFailed(
+      String(code),
+      fullMessage,
+      String(action),
+      error?.outcome?.toString(),
+    );
+    if (Array.isArray(error?.issues)) failure.issues = error.issues;
+    throw failure;
   }
 
   /** Server errors are worded for API callers. This returns the remedy for CLI users. */

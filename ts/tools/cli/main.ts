@@ -56,8 +56,8 @@ function report(error: unknown, json: boolean): ExitCode {
   // A usage error can quote a misplaced URL with its password.
   const message = error instanceof UsageError ? text.replace(/:\/\/.*@/s, "://***@") : text;
   if (json && !(error instanceof UsageError)) {
-    const { code = null, action = null, outcome } = isTyped(error) ? error : {};
-    errors.json({ error: { code, message, action, outcome } }, 0);
+    const { code = null, action = null, outcome, issues } = isTyped(error) ? error : {};
+    errors.json({ error: { code, message, action, outcome, issues } }, 0);
   } else if (isTyped(error)) errors.line(`raft-kv: ${message} (${error.code})`);
   else errors.line(`raft-kv: ${message}`);
   if (error instanceof UsageError) return EXIT.usage;

@@ -151,8 +151,8 @@ function base64(bytes: Uint8Array): string {
 }
 
 /** Rebuilds the node's error. Unknown codes, such as `NO_ANSWER`, become `BACKUP_FAILED`. */
-function toRaftKVError({ code, message, action }: CallFailed): RaftKVError {
+function toRaftKVError({ code, message, action, issues }: CallFailed): RaftKVError {
   const isKnown = (ERROR_CODES as readonly string[]).includes(code);
   const known = isKnown ? (code as ErrorCode) : "BACKUP_FAILED";
-  return new RaftKVError(known, message, { action: action as ErrorAction });
+  return new RaftKVError(known, message, { action: action as ErrorAction, issues });
 }

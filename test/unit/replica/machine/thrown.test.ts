@@ -1,6 +1,8 @@
 /** Errors thrown by user code reach the caller but are never stored or replicated. */
 import { inspect } from "node:util";
+import * as v from "valibot";
 import { expect, test, vi } from "vitest";
+import { z } from "zod";
 import { decodeValue, encodeValue } from "../../../../ts/base/codec/value.ts";
 import { settleResults } from "../../../../ts/replica/host/forwarded-results.ts";
 import { Refusal, type Result } from "../../../../ts/replica/machine/machine.ts";
@@ -113,3 +115,57 @@ test.each([[7], [[]], [[1]], [["a", "b"]], [["a", "b", 3]], [{ length: 1 }]])(
     expect(answer).toEqual(new Refusal("COMMAND_FAILED", "it failed"));
   },
 );
+
+const sent = (thrown: unknown) => {
+  const packed = packAnswer(new Refusal("COMMAND_FAILED", "", undefined, thrown));
+  return causeOf(thrownText((unpackAnswer(roundTrip(packed)) as Refusal).thrown));
+};
+
+test("a cause keeps the issues of each validator, and the first of very many", () => {
+  const parsers = [
+    (given: unknown) => z.array(z.number().min(1)).parse(given),
+    (given: unknown) =>
+      v.parse(
+        v.array(
+          v.pipe(
+            v.number(),
+            v.check((it) => it > 0),
+          ),
+        ),
+        given,
+      ),
+  ];
+  for (const parse of parsers) {
+    for (const length of [1, 5_000]) {
+      let cause: unknown;
+      try {
+        parse(Array(length).fill(0));
+      } catch (thrown) {
+        cause = sent(thrown);
+      }
+      const { issues } = cause as { issues: unknown[] };
+      expect(issues[0]).toMatchObject({ path: [0], message: expect.any(String) });
+      expect(issues.length).toBeGreaterThanOrEqual(Math.min(length, 20));
+    }
+  }
+});
+
+test("a cause keeps the first errors of an AggregateError, with their properties", () => {
+  const errors = Array.from({ length: 5_000 }, (_, code) =>
+    Object.assign(new TypeError("bad"), { code }),
+  );
+  const cyclic = new AggregateError(["text", ...errors], "all failed");
+  cyclic.errors.splice(2, 0, new AggregateError([], "inner"));
+  cyclic.errors[2].errors.push(cyclic.errors[2]);
+  const cause = sent(cyclic) as AggregateError;
+  expect(cause).toBeInstanceOf(AggregateError);
+  expect(cause.errors.slice(0, 4)).toMatchObject([
+    "text",
+    { code: 0 },
+    { message: "inner" },
+    { code: 1 },
+  ]);
+  expect(cause.errors[1]).toBeInstanceOf(TypeError);
+  expect(cause.errors.length).toBeGreaterThan(20);
+  expect(cause.errors.length).toBeLessThan(1_000);
+});

@@ -28,6 +28,7 @@ export interface BulkOperationsContext {
     | "tryFindRecord"
     | "findChunks"
   >;
+  readonly keyspace: string;
   readonly group: number;
   readonly queues: KeyQueues;
   readonly keys: KeyCache;

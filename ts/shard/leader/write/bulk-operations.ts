@@ -72,10 +72,10 @@ export class BulkOperations {
 
   /** Takes backup entries from the spool. If they went to another leader, the caller resends them. */
   addSpooled(call: Call, command: Extract<ShardCommand, { type: "placeSpooled" }>): void {
-    const { id, overwrite, keepExisting, exact, owner } = command;
+    const { id, length: _, ...rule } = command;
     const entries = this.context.spool.find(id);
     if (entries === undefined) this.context.settled(call, resultOf(NOTHING_PLACED));
-    else this.add(call, { type: "place", entries, overwrite, keepExisting, exact, owner });
+    else this.add(call, { ...rule, type: "place", entries });
   }
 
   /** Runs the next operation if possible, or releases the blocked work. */

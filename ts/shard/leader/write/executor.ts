@@ -60,7 +60,7 @@ export interface ExecutorContext {
   /** The stored result or the refusal for an idempotency key, or `RUN_AGAIN`. */
   storedResult(key: CachedKey, id: IdempotencyKey): Result | typeof RUN_AGAIN;
   /** Reports that the application's alarm handler failed and will be retried. */
-  alarmFailed(refusal: Refusal): void;
+  alarmFailed(refusal: Refusal, key: unknown): void;
   readonly checks: Pick<CheckedBatches, "termsOf" | "changed">;
 }
 
@@ -98,7 +98,7 @@ export class Executor {
       this.context.refresh(key);
       key.alarmsAfter = postponeAlarm(alarms, alarm, now);
       key.isChanged = true;
-      this.context.alarmFailed(result);
+      this.context.alarmFailed(result, key.key);
     } else if (key.overtaken !== null) {
       const added = key.alarmsAfter?.filter((it) => !alarms.includes(it)) ?? [];
       overtake(key.overtaken, alarm, added, now);

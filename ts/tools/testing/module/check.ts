@@ -5,7 +5,7 @@
 import { isPromise } from "node:util/types";
 import { comparableText, copyValue, type Key, keyIdentity } from "../../../base/codec/index.ts";
 import { withLegacyRules } from "../../../base/codec/legacy-rules.ts";
-import { RaftKVError } from "../../../base/errors.ts";
+import { messageOf, RaftKVError } from "../../../base/errors.ts";
 import { checkArguments } from "../../../base/validation.ts";
 import { checkModule } from "../../../config/options/checks.ts";
 import { callChecks } from "../../../node/models/define-value.ts";
@@ -17,6 +17,7 @@ import { describeThrown, ignoreRejection } from "../../../shard/module/describe.
 import { describeKey } from "../../../shard/module/describe-key.ts";
 import type { PlainModule, ValuePerKey } from "../../../shard/module/module.ts";
 import { QUERY_CONTEXT, runQueryWithExpiry } from "../../../shard/module/query.ts";
+import { schemaFailureIn } from "../../../shard/module/schema-refusal.ts";
 import { findCloneProblems } from "./clone-problems.ts";
 import { type ModuleExamples, type ResolvedExamples, resolveExamples } from "./examples.ts";
 import { WATCHED } from "./nondeterminism.ts";
@@ -236,6 +237,7 @@ class ModuleCheck {
       this.reportMutation(called, step, "changed the previous value in place");
     }
     const { ret, next } = runner;
+    if (called === "command") this.checkOutput("command", step, ret);
     if (changed && next === value && runner.isMarkedUnchanged) {
       this.reportMutation(called, step, "changed the value, and set context.unchanged");
     }
@@ -286,6 +288,7 @@ class ModuleCheck {
       if (step === null) return;
       for (const problem of findCloneProblems("ret", ret))
         this.reportUnclonable("query", step, problem);
+      this.checkOutput("query", step, ret);
       const { hook } = this.examples;
       this.hook(step, value, () => hook?.onQueryAnswered?.(value, size, key, arg, ret));
     };
@@ -301,6 +304,15 @@ class ModuleCheck {
     );
     if (ret instanceof Refusal) return [`refused: ${ret.message}`, 0, ret];
     return [comparableText(ret), counter.load, null];
+  }
+
+  private checkOutput(where: "command" | "query", step: Step, result: unknown): void {
+    try {
+      const parse = this.names?.outputs?.parserOf(KEYSPACE, step.argument);
+      parse?.(roundTrip(result), step.key, "not applied");
+    } catch (error) {
+      this.findings.add({ kind: "invalid", where, ...step, message: messageOf(error) });
+    }
   }
 
   private hook(step: Step, value: unknown, call: () => unknown, isAwaited = false): void {
@@ -387,6 +399,13 @@ class ModuleCheck {
   /** A module may throw to reject a call. Any other failure is a problem. */
   private reportRefusal(called: CallKind, step: Step, { message }: Refusal): void {
     const where = whereOf(called);
+    const schema = schemaFailureIn(message);
+    if (schema !== undefined) {
+      const finding = { where, ...step, message: schema.message };
+      if (schema.code === "INVALID_ARGUMENT") this.findings.refused(finding);
+      else this.findings.add({ kind: "invalid", ...finding });
+      return;
+    }
     const { threw, outcome } = this.module;
     if (threw) {
       this.findings.refused({ where, ...step, message });

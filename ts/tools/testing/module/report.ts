@@ -7,12 +7,20 @@ import { inspect } from "node:util";
  * - `"changed"`: a function mutated a value or key that it must not.
  * - `"unclonable"`: part of a value, argument or result does not survive copying.
  * - `"malformed"`: the result is not a tuple with a non-negative load and size.
+ * - `"invalid"`: a model's schema refuses a value or result of its own functions.
  * - `"hook"`: the leader hook threw, returned a promise or mutated the value.
  * - `"unknown"`: an example names a command or query that the module does not have.
  * - `"inconclusive"`: no command succeeded, or none of the given queries was answered.
  */
 export type ModuleProblemKind =
-  "impure" | "changed" | "unclonable" | "malformed" | "hook" | "unknown" | "inconclusive";
+  | "impure"
+  | "changed"
+  | "unclonable"
+  | "malformed"
+  | "invalid"
+  | "hook"
+  | "unknown"
+  | "inconclusive";
 
 /** A defect found by the check. */
 export interface ModuleProblem {
