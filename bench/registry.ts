@@ -6,6 +6,7 @@ import { bursts } from "./workloads/bursts.ts";
 import { cache } from "./workloads/cache.ts";
 import { client } from "./workloads/client.ts";
 import { cluster, failover } from "./workloads/cluster.ts";
+import { conversion } from "./workloads/conversion.ts";
 import { documents } from "./workloads/documents.ts";
 import { expiry } from "./workloads/expiry.ts";
 import { filling } from "./workloads/filling.ts";
@@ -69,7 +70,7 @@ export const WORKLOADS: readonly Workload[] = [
   ],
   ...[cluster, failover, rolling, outage, bursts],
   ...[client, overload, largeAnswers, backups, restores, importing, idle, idleMembers, idleQueues],
-  ...[transactions, sellOut, setMany, restorePoints, pointUploads],
+  ...[transactions, sellOut, setMany, conversion, restorePoints, pointUploads],
 ];
 
 /** Selects workloads by name, in suite order. Throws on an unknown name. */

@@ -2,7 +2,7 @@
 
 import { hostname } from "node:os";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
-import { ADMIN_CALL_MS, ADMIN_POLL_MS } from "../../base/limits.ts";
+import { ADMIN_CALL_MS, ADMIN_POLL_MS, HASH_END } from "../../base/limits.ts";
 import { residentBytes } from "../../base/metrics/process-memory.ts";
 import { VERSION } from "../../base/version.ts";
 import { isEstablished } from "../../calls/read/reads.ts";
@@ -10,6 +10,7 @@ import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { addCounts, type CallCounts, totalOf } from "../traffic/counts.ts";
 import type { ClientRegistry, ClientsReport } from "../traffic/registry.ts";
 import type { BusyShardView, TransactionsView } from "../types.ts";
@@ -282,10 +283,15 @@ export class NodeReports {
       } = engine.shardInfo(group) ?? {};
       if (bytes > 0) shardBytes.set(group, bytes);
       if (below > 0) indexedBelow.set(group, below);
+      const shard = this.context.host.replica(group)?.machine;
+      const covered = (index: number) =>
+        shard instanceof NativeShard ? shard.coverage.coveredBelow(index) : HASH_END;
       if (declaredIndexes.length > 0)
         declaredBelow.set(
           group,
-          new Map(declaredIndexes.map(([index = 0, hash = 0]) => [index, hash])),
+          new Map(
+            declaredIndexes.map(([index = 0, hash = 0]) => [index, Math.min(hash, covered(index))]),
+          ),
         );
     };
     await Promise.all([...storedGroups()].map(one));

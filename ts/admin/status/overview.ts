@@ -3,7 +3,7 @@
 import { TOP_SHARDS_MAX } from "../../base/limits.ts";
 import { isAutomatic, loadRatio, withoutKind } from "../../base/policy.ts";
 import { VERSION } from "../../base/version.ts";
-import { indexesOf } from "../../cluster/directory/indexes.ts";
+import { indexesOf, isConfirmed } from "../../cluster/directory/indexes.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
@@ -238,10 +238,11 @@ function declaredIndexViews(directory: DirectoryState, reports: ReportsByNode): 
     return Math.max(0, Math.min(end, below) - start);
   };
   return [...directory.keyspaces.values()].flatMap((keyspace) =>
-    indexesOf(keyspace).indexes.map(({ name, fields, unique, number, stage }) => {
+    indexesOf(keyspace).indexes.map((index) => {
+      const { name, fields, unique, number } = index;
       const hashes = keyspace.shards.reduce((sum, it) => sum + indexedHashes(it, number), 0);
       const progress = Number.isNaN(hashes) ? null : hashes / HASH_SPACE;
-      const isReady = progress === 1 && stage === undefined;
+      const isReady = progress === 1 && isConfirmed(keyspace, index);
       return { keyspace: keyspace.name, name, fields, unique, progress, isReady };
     }),
   );

@@ -2,7 +2,13 @@
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
-import type { DirectoryState, KeyspaceEntry, KeyspaceLabels, KeyspaceSettings } from "./state.ts";
+import type {
+  DirectoryState,
+  KeyspaceEntry,
+  KeyspaceLabels,
+  KeyspaceSettings,
+  RetiredIndexes,
+} from "./state.ts";
 import type { Workflow, WorkflowStep } from "./workflow.ts";
 
 /** The node that executes a workflow, and its lease. `now` is the sender's clock. */
@@ -65,14 +71,23 @@ export interface SetKeyspaceOptions {
    */
   readonly ifIndexVersion?: number;
   /** Omitted options are unchanged. */
-  readonly options: GroupOverrides &
-    KeyspaceLabels &
-    Partial<
-      Pick<
-        KeyspaceSettings,
-        "replicas" | "ordered" | "hold" | "indexes" | "keepsPolicy" | "decisions"
-      >
-    >;
+  readonly options:
+    | RetiredIndexes
+    | (GroupOverrides &
+        KeyspaceLabels &
+        Partial<
+          Pick<
+            KeyspaceSettings,
+            | "replicas"
+            | "ordered"
+            | "hold"
+            | "indexes"
+            | "verified"
+            | "duplicated"
+            | "keepsPolicy"
+            | "decisions"
+          >
+        >);
 }
 
 /** Adds the indexes that a keyspace lacks, all or none. */

@@ -16,6 +16,11 @@ export function indexesOf({ settings }: Pick<KeyspaceEntry, "settings">): IndexS
   return settings.indexes ?? NO_INDEXES;
 }
 
+/** Whether an index is not unique, or was free of duplicates when it was last searched. */
+export function isConfirmed({ settings }: KeyspaceEntry, { number, stage }: StoredIndex): boolean {
+  return stage === undefined && !settings.duplicated?.includes(number);
+}
+
 /** The indexes after a command. Repeating it changes nothing. */
 export function changeIndexes(
   keyspace: KeyspaceEntry,

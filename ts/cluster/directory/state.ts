@@ -80,6 +80,17 @@ export interface RestoreClaim {
   readonly point?: number;
 }
 
+/** Holds while the indexes have this version and every member has one of these markers. */
+export interface VerifiedConversion {
+  readonly version: number;
+  readonly markers: readonly string[];
+}
+
+/** By index number, the last `upgrade` that changed its terms, of a module that does not declare it. */
+export interface RetiredIndexes {
+  readonly [index: `retired:${number}`]: string | undefined;
+}
+
 /** A change that the automatic policy has made. */
 export interface Decision {
   /** Unix milliseconds. */
@@ -90,7 +101,7 @@ export interface Decision {
 }
 
 /** How a keyspace is set up. Every release stores unknown fields unchanged. */
-export interface KeyspaceSettings extends GroupOverrides {
+export interface KeyspaceSettings extends GroupOverrides, RetiredIndexes {
   readonly replicas: number;
   /** Whether new shards are native. */
   readonly isKept?: boolean;
@@ -106,6 +117,10 @@ export interface KeyspaceSettings extends GroupOverrides {
   readonly ordered?: true;
   /** The declared indexes, which the shards keep or are building. */
   readonly indexes?: IndexSet;
+  /** Set once the indexes were found to cover the values as the model's `upgrade` shows them. */
+  readonly verified?: VerifiedConversion | null;
+  /** The unique indexes that were ready, and in which a conversion has since revealed duplicates. */
+  readonly duplicated?: readonly number[];
   readonly hold?: RestoreHold | null;
   /** The application chose a policy that equals the default before 0.4.0. */
   readonly keepsPolicy?: true;

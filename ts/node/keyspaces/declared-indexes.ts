@@ -13,27 +13,34 @@ import {
 import { describeFields } from "../../base/indexes/fields.ts";
 import { hasPaths, PATHS_ALLOWED, TERMS_ALLOWED } from "../../base/indexes/terms.ts";
 import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
-import { changeIndexes, describeConflict, indexesOf } from "../../cluster/directory/indexes.ts";
+import {
+  changeIndexes,
+  describeConflict,
+  indexesOf,
+  isConfirmed,
+} from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { IndexedReply } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Core } from "../core/core.ts";
-import { rangesOf, stillBuilding } from "./listing.ts";
+import { rangesOf } from "./key-pages.ts";
+import type { KeyspaceUpgrades } from "./keyspace-upgrades.ts";
+import { type BuildOutcome, type Listing, stillBuilding } from "./listing.ts";
 import type { Selections } from "./selection.ts";
-import { completeUniqueIndex, type UniqueIndexContext } from "./unique-indexes.ts";
+import type { UniqueIndexes } from "./unique-indexes.ts";
 
 /** A declared index and the state of its entries. */
 export interface IndexStatus extends IndexDefinition {
-  /** The share of the keys that is indexed, from 0 to 1. The index can be read at 1. */
+  /** The share of the keys that is indexed, and converted if `upgrade` requires it, from 0 to 1. The index can be read at 1. */
   readonly progress: number;
   /** Whether it is built and, if it is unique, has been found free of duplicates. */
   readonly isReady: boolean;
   /**
    * The number of keys that the index omits, because a field cannot be a term or lies inside a
-   * collection. They were written before the index existed, or by a restore or import. 0 until
-   * `progress` is 1.
+   * collection, or because the model's `upgrade` fails on them. They were written before the index
+   * existed, or by a restore or import. 0 until `progress` is 1.
    */
   readonly invalid: number;
   /** The first ten of those keys. */
@@ -41,9 +48,14 @@ export interface IndexStatus extends IndexDefinition {
 }
 
 /** Dependencies of `DeclaredIndexes`. */
-export interface DeclaredIndexesContext extends UniqueIndexContext {
+export interface DeclaredIndexesContext {
   readonly core: Core;
+  readonly listing: Listing;
+  readonly unique: UniqueIndexes;
+  readonly upgrades: Pick<KeyspaceUpgrades, "hasAny" | "isVerified">;
   readonly selections: Selections;
+  /** The keyspace in the local directory. @throws `NO_SUCH_KEYSPACE` */
+  entry(keyspace: string): KeyspaceEntry;
   entryIfAny(keyspace: string): KeyspaceEntry | undefined;
   /** Brings the local directory up to date. */
   catchUp(call?: CallSettings): Promise<void>;
@@ -118,16 +130,38 @@ export class DeclaredIndexes {
         { name: wanted.name, terms: 0, isOperator },
         DEFAULT_CALL,
       );
-      const isBuilt = await context.listing.waitUntilIndexed(keyspace, index);
-      const warning = isBuilt ? this.warnOfInvalidKeys(keyspace, index) : undefined;
+      const outcome = await context.listing.waitUntilIndexed(keyspace, index);
+      const warning = outcome === "complete" ? this.warnOfInvalidKeys(keyspace, index) : undefined;
       // The search for obstacles may read every value, which must not delay each start.
-      if (isNew || !hasPaths(index)) await warning;
-      if (index.stage === undefined) return;
-      // The application must not start to rely on a constraint that does not hold yet.
-      if (!isBuilt) throw stillBuilding(name, index);
-      await completeUniqueIndex(context, name, index);
+      if (isNew || !this.needsScan(keyspace, index)) await warning;
+      const violation = await this.endStages(name, index, outcome);
+      if (violation === null) return;
+      // The application already runs with this index, and must be able to restart.
+      if (index.stage !== undefined || isOperator) throw violation;
+      context.core.emitWarning(violation);
     });
     await Promise.all(waits);
+  }
+
+  /** Takes a unique index as far as it can go now. Returns the error for its duplicates, if any. */
+  private async endStages(
+    name: string,
+    index: StoredIndex,
+    outcome: BuildOutcome,
+  ): Promise<RaftKVError | null> {
+    const { unique } = this.context;
+    const keyspace = this.context.entry(name);
+    if (isConfirmed(keyspace, index)) return null;
+    if (index.stage === undefined)
+      return outcome === "complete"
+        ? unique.search(keyspace, index).catch(unlessRollingOut(null))
+        : null;
+    // The application must not start to rely on a constraint that does not hold yet.
+    if (outcome === "stalled") throw stillBuilding(name, index);
+    if (outcome === "complete") return unique.complete(name, index).catch(unlessRollingOut(null));
+    // It must start, or the rollout could never end. Until then, leaders refuse new terms.
+    await unique.enforce(name, index);
+    return null;
   }
 
   /** Enforces the unique indexes that a restore has added. Duplicates in the backup only warn. */
@@ -135,12 +169,9 @@ export class DeclaredIndexes {
     const { context } = this;
     const keyspace = context.entry(name);
     for (const index of indexesOf(keyspace).indexes.filter(({ stage }) => stage !== undefined)) {
-      if (!(await context.listing.waitUntilIndexed(keyspace, index)))
-        throw stillBuilding(name, index);
-      await completeUniqueIndex(context, name, index).catch((error: unknown) => {
-        if (!(error instanceof RaftKVError) || error.code !== "UNIQUE_VIOLATION") throw error;
-        context.core.emitWarning(error);
-      });
+      const outcome = await context.listing.waitUntilIndexed(keyspace, index);
+      const violation = await this.endStages(name, index, outcome);
+      if (violation !== null) context.core.emitWarning(violation);
     }
   }
 
@@ -162,7 +193,7 @@ export class DeclaredIndexes {
     const expected = this.expected.get(idOf(keyspace, index.name));
     if (expected !== undefined && !selector.isOperator && !isSameIndex(index, expected))
       return new RaftKVError("INDEX_CONFLICT", describeConflict(name, index, expected), details);
-    if (selector.isExact) return checkExact(name, index, selector.terms) ?? index;
+    if (selector.isExact) return checkExact(keyspace, index, selector.terms) ?? index;
     if (selector.terms <= index.fields.length) return index;
     const message = `a selector has ${selector.terms} terms, but the index ${index.name} has only the fields ${describeFields(index.fields)}. Pass at most one term for each`;
     return new RaftKVError("INVALID_OPTION", message, details);
@@ -189,14 +220,33 @@ export class DeclaredIndexes {
 
   private async describe(keyspace: KeyspaceEntry, index: StoredIndex): Promise<IndexStatus> {
     const { name, fields, unique } = index;
-    const progress = await this.context.listing.progress(keyspace, index);
-    const isReady = progress === 1 && index.stage === undefined;
-    const omitted = progress < 1 ? NONE_OMITTED : await this.omitted(keyspace, index);
-    return { name, fields: [...fields], unique, progress, isReady, ...omitted };
+    const { progress } = await this.context.listing.build(keyspace, index);
+    const status = { name, fields: [...fields], unique, progress, isReady: false, ...NONE_OMITTED };
+    if (progress < 1) return status;
+    const examine = async () => ({
+      ...status,
+      isReady: await this.isFreeOfDuplicates(keyspace, index),
+      ...(await this.omitted(keyspace, index)),
+    });
+    return examine().catch(unlessRollingOut(status));
+  }
+
+  /** Until the directory's leader has searched an index after a conversion, each status must. */
+  private async isFreeOfDuplicates(keyspace: KeyspaceEntry, index: StoredIndex): Promise<boolean> {
+    const { upgrades, unique } = this.context;
+    if (!isConfirmed(keyspace, index)) return false;
+    if (!index.unique || !upgrades.hasAny(keyspace.name) || upgrades.isVerified(keyspace))
+      return true;
+    return (await unique.search(keyspace, index)) === null;
+  }
+
+  /** Whether an index may omit keys for which it has no entry at all. */
+  private needsScan({ name }: KeyspaceEntry, index: StoredIndex): boolean {
+    return hasPaths(index) || this.context.upgrades.hasAny(name);
   }
 
   private async omitted(keyspace: KeyspaceEntry, index: StoredIndex): Promise<Omitted> {
-    const ranges = hasPaths(index) ? rangesOf(keyspace) : [];
+    const ranges = this.needsScan(keyspace, index) ? rangesOf(keyspace) : [];
     const parts = await Promise.all([
       this.withInvalidTerms(keyspace, index),
       ...ranges.map((range) => this.withObstacles(keyspace, index, range)),
@@ -238,13 +288,23 @@ export class DeclaredIndexes {
   private async warnOfInvalidKeys(keyspace: KeyspaceEntry, index: StoredIndex): Promise<void> {
     const omitted = await this.omitted(keyspace, index).catch(() => NONE_OMITTED);
     if (omitted.invalid === 0) return;
+    const hasUpgrade = this.context.upgrades.hasAny(keyspace.name);
+    const orUpgrade = hasUpgrade ? ", or the model's upgrade fails on the value" : "";
     const message =
       `the index ${index.name} of keyspace ${keyspace.name} omits ${omitted.invalid} of its keys, ` +
       `such as ${describeKey(omitted.invalidKeys[0])}, because one of the fields ${describeFields(index.fields)} ` +
-      `is not a term or cannot be reached. ${TERMS_ALLOWED}. ${PATHS_ALLOWED}. Correct or delete these values; listIndexes names them`;
+      `is not a term or cannot be reached${orUpgrade}. ${TERMS_ALLOWED}. ${PATHS_ALLOWED}. Correct or delete these values; listIndexes names them`;
     const details = { keyspace: keyspace.name, index: index.name };
     this.context.core.emitWarning(new RaftKVError("INVALID_TERM", message, details));
   }
+}
+
+/** Handles the error of an index that a rollout has begun to affect since its progress was read. */
+function unlessRollingOut<T>(fallback: T): (error: unknown) => T {
+  return (error) => {
+    if (error instanceof RaftKVError && error.code === "INDEX_NOT_READY") return fallback;
+    throw error;
+  };
 }
 
 type Omitted = Pick<IndexStatus, "invalid" | "invalidKeys">;
@@ -279,8 +339,8 @@ export function noSuchIndex(keyspace: KeyspaceEntry, index: string): RaftKVError
 }
 
 /** Why `get` cannot use an index with this many terms, or `null`. */
-function checkExact(keyspace: string, index: StoredIndex, terms: number): RaftKVError | null {
-  const { name, fields, unique, stage } = index;
+function checkExact(entry: KeyspaceEntry, index: StoredIndex, terms: number): RaftKVError | null {
+  const [keyspace, { name, fields, unique }] = [entry.name, index];
   const details = { keyspace, index: name, outcome: "not applied" } as const;
   if (!unique) {
     const message = `the index ${name} is not unique, so a term may have several keys. Use list with a prefix instead of get`;
@@ -290,8 +350,8 @@ function checkExact(keyspace: string, index: StoredIndex, terms: number): RaftKV
     const message = `get needs one term for each field of the index ${name}: ${describeFields(fields)}. Pass them as an array`;
     return new RaftKVError("INVALID_OPTION", message, details);
   }
-  if (stage === undefined) return null;
-  const message = `the unique index ${name} of keyspace ${keyspace} is not ready: no declaration has found it free of duplicates. Declare it again or call createIndex, which waits for the check and lists any duplicates`;
+  if (isConfirmed(entry, index)) return null;
+  const message = `the unique index ${name} of keyspace ${keyspace} is not ready: it has not been found free of duplicates. Declare it again or call createIndex, which waits for the check and lists any duplicates`;
   return new RaftKVError("INDEX_NOT_READY", message, details);
 }
 

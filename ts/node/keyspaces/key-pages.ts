@@ -4,7 +4,7 @@ import { type Key, writeKey } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { KEYS_PAGE } from "../../base/limits.ts";
+import { HASH_END, KEYS_PAGE } from "../../base/limits.ts";
 import {
   type CallSettings,
   CONVERTING_GROUP,
@@ -168,4 +168,9 @@ export class KeyPages {
       group = core.engine.findGroup(keyspace.number, from);
     }
   }
+}
+
+/** The hash ranges of a keyspace's shards, as far as they are known. */
+export function rangesOf({ shards }: KeyspaceEntry): readonly HashRange[] {
+  return shards.length > 0 ? shards : [{ start: 0, end: HASH_END }];
 }

@@ -25,6 +25,7 @@ import { Listing, type MergedPage } from "./listing.ts";
 import type { LocalKeyspaces } from "./local-keyspaces.ts";
 import { Selections } from "./selection.ts";
 import { Snapshots } from "./snapshots.ts";
+import { UniqueIndexes } from "./unique-indexes.ts";
 
 /** A shard with its keyspace. */
 interface PlacedShard {
@@ -38,9 +39,10 @@ export abstract class KeyspaceAccess {
   readonly snapshots: Snapshots;
   protected readonly core: Core;
   protected readonly keyspaces: LocalKeyspaces;
+  protected readonly listing: Listing;
+  protected readonly uniqueIndexes: UniqueIndexes;
   private readonly bulkCommands: BulkCommands;
   private readonly pages: KeyPages;
-  private readonly listing: Listing;
   private readonly selections: Selections;
 
   protected constructor(core: Core, keyspaces: LocalKeyspaces) {
@@ -52,6 +54,15 @@ export abstract class KeyspaceAccess {
     this.listing = new Listing(core, this.pages, {
       missing: (name) => this.missing(name),
       catchUp: (call) => this.catchUp(call),
+      upgrades: keyspaces.upgrades,
+    });
+    this.uniqueIndexes = new UniqueIndexes({
+      listing: this.listing,
+      entry: (name) => this.requireEntry(name),
+      endStage: async (name, number, stage) => {
+        await this.endIndexStage(name, number, stage);
+        await this.catchUp();
+      },
     });
     this.selections = new Selections(core, this.listing, this.bulkCommands);
     this.indexes = new DeclaredIndexes({
@@ -62,10 +73,8 @@ export abstract class KeyspaceAccess {
       entryIfAny: (name) => this.entry(name),
       catchUp: (call) => this.catchUp(call),
       add: (name, indexes) => this.addIndexes(name, indexes),
-      endStage: async (name, number, stage) => {
-        await this.endIndexStage(name, number, stage);
-        await this.catchUp();
-      },
+      unique: this.uniqueIndexes,
+      upgrades: keyspaces.upgrades,
     });
   }
 

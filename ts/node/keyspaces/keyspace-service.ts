@@ -54,6 +54,7 @@ import { NodeWorkflowPorts } from "../wiring/workflow-ports.ts";
 import { labelsOf } from "./built-in-modules.ts";
 import { findIndex, noSuchIndex } from "./declared-indexes.ts";
 import { HostedKeyspaces } from "./hosted-keyspaces.ts";
+import { IndexSupervisor } from "./index-supervisor.ts";
 import { KeyspaceAccess } from "./keyspace-access.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
 import { hostedLabels, OpenHandler } from "./open-handler.ts";
@@ -83,6 +84,7 @@ export class KeyspaceService extends KeyspaceAccess {
   /** Recreated each time that this node becomes the directory's leader. */
   private executor: WorkflowExecutor | undefined;
   private planner: Planner | undefined;
+  private supervisor: IndexSupervisor | undefined;
 
   private constructor(core: Core, keyspaces: LocalKeyspaces, directoryGroup: number) {
     super(core, keyspaces);
@@ -118,6 +120,7 @@ export class KeyspaceService extends KeyspaceAccess {
       void service.hosted.bindAll();
       service.executor?.wake();
       service.planner?.wake();
+      service.supervisor?.wake();
       core.restorePoints?.directoryChanged();
       service.thresholdChecks.addHalves(service.ports.directory());
     };
@@ -394,12 +397,22 @@ export class KeyspaceService extends KeyspaceAccess {
     this.shardOptions.watch(leading);
     this.executor?.stop();
     this.planner?.stop();
-    this.executor = this.planner = undefined;
+    this.supervisor?.stop();
+    this.executor = this.planner = this.supervisor = undefined;
     if (!leading) return;
     this.executor = new WorkflowExecutor(this.ports, this.core.settings, this.pauses);
     this.executor.start();
     this.planner = new Planner(plannerPorts(this.core, this.ports), this.core.settings);
     this.planner.start();
+    this.supervisor = new IndexSupervisor({
+      core: this.core,
+      listing: this.listing,
+      unique: this.uniqueIndexes,
+      upgrades: this.keyspaces.upgrades,
+      directory: () => this.ports.directory(),
+      set: (name, options) => this.directory({ type: "setKeyspaceOptions", name, options }),
+    });
+    this.supervisor.wake();
   }
 
   private ownership() {

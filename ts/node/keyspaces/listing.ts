@@ -3,12 +3,13 @@
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pollDelayMs } from "../../base/flow/backoff.ts";
-import { Deadline, pause } from "../../base/flow/deadline.ts";
+import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
 import type { StoredIndex } from "../../base/indexes/definition.ts";
 import { GROUP_WAIT_MS_MAX, HASH_END, LIST_BYTES_MAX } from "../../base/limits.ts";
 import { shareable } from "../../base/redaction.ts";
 import {
   type CallSettings,
+  callError,
   OWN_CALL,
   parseAnswer,
   queryError,
@@ -26,11 +27,13 @@ import type {
   ListedEntry,
   ListReply,
   ShardRead,
+  UpgradeStamp,
 } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { QuietTime } from "../../shard/protocol/unique-terms.ts";
 import type { Core } from "../core/core.ts";
-import type { KeyPages } from "./key-pages.ts";
+import { type KeyPages, rangesOf } from "./key-pages.ts";
+import type { KeyspaceUpgrades } from "./keyspace-upgrades.ts";
 
 /** The initial interval at which an incomplete index is polled. */
 export const INDEX_POLL_MS = 2;
@@ -73,11 +76,25 @@ interface Collected {
   readonly since: number;
 }
 
+/** How far the shards have come with an index. */
+export interface IndexBuild {
+  /** The share of the hashes that it covers, from 0 to 1. */
+  readonly progress: number;
+  /** Whether it cannot be completed before a rollout has ended. */
+  readonly isBlocked: boolean;
+  /** The ids of the leaders' `upgrade` functions. */
+  readonly upgrades: ReadonlySet<string | undefined>;
+}
+
+/** How the wait for an index has ended. */
+export type BuildOutcome = "complete" | "blocked" | "stalled";
+
 /** What a listing needs from the local directory. */
 export interface ListingDirectory {
   /** The error for a keyspace that does not exist. */
   missing(keyspace: string): RaftKVError;
   catchUp(call: CallSettings): Promise<void>;
+  readonly upgrades: KeyspaceUpgrades;
 }
 
 /**
@@ -171,7 +188,8 @@ export class Listing {
     needsFirst: boolean,
     collected: Collected,
   ): Promise<void> {
-    const { lower, upper, reverse, query, call } = resumedAt(plan, resume);
+    const { lower, upper, reverse, query } = resumedAt(plan, resume);
+    let { call } = plan;
     let building: { readonly since: number; readonly deadline: Deadline } | undefined;
     while (start < end) {
       const limit = shareOf(plan.limit, end - start);
@@ -192,10 +210,14 @@ export class Listing {
       });
       const reply = decodeValue(bytes) as (ListReply & QuietTime) | IndexedReply;
       if (reply.type === "indexed") {
-        await this.checkExists(keyspace, index, reply, call);
+        await this.checkMayComplete(keyspace, index, reply, call);
         building ??= { since: performance.now(), deadline: new Deadline(totalTimeoutMs(call)) };
         if (building.deadline.isOver()) throw stillBuilding(keyspace.name, index);
         await pause(pollDelayMs(INDEX_POLL_MS, building.since), call.signal);
+        continue;
+      }
+      if (!(await this.isCovered(keyspace, index, { ...reply, start }, call))) {
+        call = { ...call, consistency: "linearizable" };
         continue;
       }
       if (tooLarge !== undefined) {
@@ -225,23 +247,19 @@ export class Listing {
 
   /**
    * Waits while the shards build their indexes, and reports the progress. It only warns if they are
-   * unavailable or stall, since that must not stop an application from starting. Returns whether the
-   * index is complete.
+   * unavailable, stall or wait for a rollout, since that must not stop an application from starting.
    */
-  async waitUntilIndexed(keyspace: KeyspaceEntry, index?: StoredIndex): Promise<boolean> {
+  async waitUntilIndexed(keyspace: KeyspaceEntry, index?: StoredIndex): Promise<BuildOutcome> {
     const since = performance.now();
     const deadline = new Deadline(GROUP_WAIT_MS_MAX);
     let [before, reportedAt] = [0, Number.NEGATIVE_INFINITY];
     for (;;) {
-      const ranges = rangesOf(keyspace).map((range) =>
-        this.indexedHashes(keyspace, index, range).catch((error: unknown) => {
-          const isUnavailable = error instanceof RaftKVError && error.action !== "fix";
-          if (isUnavailable && this.core.isOpen) return null;
-          throw error;
-        }),
-      );
-      const counts = await Promise.all(ranges);
-      const progress = counts.reduce<number>((sum, count) => sum + (count ?? 0), 0) / HASH_END;
+      const build = await this.build(keyspace, index).catch((error: unknown) => {
+        const isUnavailable = error instanceof RaftKVError && error.action !== "fix";
+        if (isUnavailable && this.core.isOpen) return null;
+        throw error;
+      });
+      const progress = build?.progress ?? before;
       const isComplete = progress === 1;
       const isDue = performance.now() - reportedAt >= PROGRESS_INTERVAL_MS;
       if (isComplete ? reportedAt >= since : isDue) {
@@ -252,21 +270,36 @@ export class Listing {
           progress,
         });
       }
-      if (isComplete) return true;
+      if (isComplete) return "complete";
+      if (build?.isBlocked && index !== undefined) {
+        this.core.emitWarning(this.directory.upgrades.notConverted(keyspace, index));
+        return "blocked";
+      }
       if (progress > before) deadline.renew();
       before = progress;
-      if (counts.includes(null) || deadline.isOver()) {
+      if (build === null || deadline.isOver()) {
         this.core.emitWarning(shareable(stillBuilding(keyspace.name, index)));
-        return false;
+        return "stalled";
       }
       await pause(pollDelayMs(INDEX_POLL_MS, since));
     }
   }
 
-  /** The share of the keys that a declared index has reached, from 0 to 1. */
-  async progress(keyspace: KeyspaceEntry, index: StoredIndex): Promise<number> {
-    const counts = rangesOf(keyspace).map((range) => this.indexedHashes(keyspace, index, range));
-    return (await Promise.all(counts)).reduce((sum, count) => sum + count, 0) / HASH_END;
+  /** Asks all shards about a declared index, or else about the index in key order. */
+  async build(keyspace: KeyspaceEntry, index?: StoredIndex): Promise<IndexBuild> {
+    const { upgrades } = this.directory;
+    const replies: IndexedReply[] = [];
+    const counts = rangesOf(keyspace).map((it) => this.indexedHashes(keyspace, index, it, replies));
+    const indexed = (await Promise.all(counts)).reduce((sum, count) => sum + count, 0);
+    const isWaiting =
+      replies.some((it) => it.needsConversion) && upgrades.isRollingOut(keyspace.name);
+    const isAudited = index !== undefined && (indexed === HASH_END || isWaiting);
+    const uncovered = isAudited ? await upgrades.uncoveredHashes(keyspace, index) : 0;
+    return {
+      progress: Math.max(0, indexed - uncovered) / HASH_END,
+      isBlocked: isWaiting || uncovered > 0,
+      upgrades: new Set(replies.map(({ upgrade }) => upgrade)),
+    };
   }
 
   /** How many hashes of a range are indexed. */
@@ -274,12 +307,14 @@ export class Listing {
     keyspace: KeyspaceEntry,
     index: StoredIndex | undefined,
     range: HashRange,
+    replies: IndexedReply[],
   ): Promise<number> {
     let count = 0;
     for (let from = range.start; from < range.end;) {
       const read = { type: "indexed", from, ...(index && { index: index.number }) } as const;
       const reply = decodeValue(await this.ask(keyspace, from, read, OWN_CALL)) as IndexedReply;
       await this.checkExists(keyspace, index, reply, OWN_CALL);
+      replies.push(reply);
       const end = Math.min(reply.end, range.end);
       // A shard that has indexed its own keys may still be busy with those of a transfer.
       const last = reply.below === HASH_END ? end : Math.min(reply.below, end - 1);
@@ -290,20 +325,65 @@ export class Listing {
   }
 
   /**
-   * Fails if a shard has dropped the index, after updating the directory that still listed it. A
-   * snapshot never gains an index, so it is taken again once the build is complete.
+   * Checks the reply of a leader with another release, which cannot tell what the index lacks for this
+   * one. Returns `false` if it must be read again, because such a leader has been replaced since.
+   * @throws `INDEX_NOT_READY`
    */
-  async checkExists(
-    entry: KeyspaceEntry,
+  async isCovered(
+    keyspace: KeyspaceEntry,
+    index: StoredIndex | undefined,
+    { start, end, upgrade }: HashRange & UpgradeStamp,
+    call: CallSettings,
+  ): Promise<boolean> {
+    const { upgrades } = this.directory;
+    if (index === undefined) return true;
+    if (upgrades.isRetired(keyspace, index)) throw upgrades.notConverted(keyspace, index);
+    const audit = upgrades.auditFor(keyspace, index, upgrade);
+    if (audit === null) return true;
+    const auditing = audit.uncoveredHashes({ start, end });
+    const uncovered = await within(auditing, totalTimeoutMs(call), call.signal);
+    if (call.signal?.aborted)
+      throw callError("ABORTED", "not applied", { keyspace: keyspace.name });
+    if (uncovered === ENDED) throw stillBuilding(keyspace.name, index);
+    if (uncovered > 0) throw upgrades.notConverted(keyspace, index);
+    // A leader with this release may have converted the values since the reply.
+    const { snapshot, ...live } = call;
+    const read = { type: "indexed", from: start, index: index.number } as const;
+    const asking = this.ask(keyspace, start, read, { ...live, consistency: "linearizable" });
+    if ((decodeValue(await asking) as IndexedReply).upgrade !== audit.id) return true;
+    if (snapshot !== undefined) throw snapshot.lose(stillBuilding(keyspace.name, index));
+    return false;
+  }
+
+  /**
+   * Fails unless a read may wait for an incomplete index. A snapshot never gains an index, so it is
+   * taken again once the build is complete.
+   */
+  async checkMayComplete(
+    keyspace: KeyspaceEntry,
+    index: StoredIndex | undefined,
+    reply: IndexedReply,
+    call: CallSettings,
+  ): Promise<void> {
+    const { upgrades } = this.directory;
+    let isBlocked = reply.needsConversion && upgrades.isRollingOut(keyspace.name);
+    if (call.snapshot !== undefined) {
+      const error = stillBuilding(keyspace.name, index);
+      const outcome = await this.waitUntilIndexed(keyspace, index);
+      isBlocked = outcome === "blocked";
+      if (!isBlocked) throw outcome === "complete" ? call.snapshot.lose(error) : error;
+    }
+    if (isBlocked && index !== undefined) throw upgrades.notConverted(keyspace, index);
+    await this.checkExists(keyspace, index, reply, call);
+  }
+
+  /** Fails if a shard has dropped the index, after updating the directory that still listed it. */
+  private async checkExists(
+    { name: keyspace }: KeyspaceEntry,
     index: StoredIndex | undefined,
     { isDropped }: IndexedReply,
     call: CallSettings,
   ): Promise<void> {
-    const keyspace = entry.name;
-    if (call.snapshot !== undefined) {
-      const error = stillBuilding(keyspace, index);
-      throw (await this.waitUntilIndexed(entry, index)) ? call.snapshot.lose(error) : error;
-    }
     if (index === undefined || !isDropped) return;
     await this.directory.catchUp(call);
     const message = `the index ${index.name} of keyspace ${keyspace} has been dropped. Declare it again to rebuild it`;
@@ -322,11 +402,6 @@ export class Listing {
     if (reply === undefined) throw this.directory.missing(keyspace.name);
     return reply;
   }
-}
-
-/** The hash ranges of a keyspace's shards, as far as they are known. */
-export function rangesOf({ shards }: KeyspaceEntry): readonly HashRange[] {
-  return shards.length > 0 ? shards : [{ start: 0, end: HASH_END }];
 }
 
 /**

@@ -23,6 +23,7 @@ import { syncDirectoryReplica } from "./directory-commands.ts";
 import { DirectorySync } from "./directory-sync.ts";
 import { EngineRoutes } from "./engine-routes.ts";
 import { KeyspaceMetrics } from "./keyspace-metrics.ts";
+import { KeyspaceUpgrades } from "./keyspace-upgrades.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
 import { LocalShards } from "./local-shards.ts";
 import { RestoreHolds } from "./restore-holds.ts";
@@ -51,6 +52,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   readonly sync: DirectorySync;
   readonly shards: LocalShards;
   readonly metrics: KeyspaceMetrics;
+  readonly upgrades: KeyspaceUpgrades;
   private readonly routes: EngineRoutes;
   readonly holdsLeases: boolean;
   private readonly core: Core;
@@ -84,6 +86,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.holdsLeases = holdsLeases;
     this.core = core;
     this.sync = new DirectorySync(core, this);
+    this.upgrades = new KeyspaceUpgrades(core, this, keyspaceModule);
     this.shards = new LocalShards(core, this, new RestoreHolds(core, this));
     this.metrics = new KeyspaceMetrics(core, this);
     this.routes = new EngineRoutes(core);
@@ -177,7 +180,7 @@ export class LocalKeyspaces implements KeyspacesPort {
         await ended;
       shards.rebind(keyspace);
     }
-    await this.core.announce([keyspaceModule(name)]);
+    await this.core.announce(this.upgrades.announcement(name, keyspace.module ?? code.module));
     this.core.groups.reconcile();
   }
 

@@ -15,6 +15,7 @@ import { LegacyShard } from "../../shard/legacy/index.ts";
 import type { Core } from "../core/core.ts";
 import { createNodeContext } from "../wiring/shard-context.ts";
 import { HookObserver } from "./hook-observer.ts";
+import type { KeyspaceUpgrades } from "./keyspace-upgrades.ts";
 import type { LocalKeyspace } from "./local-keyspace.ts";
 import type { RestoreHolds } from "./restore-holds.ts";
 
@@ -39,6 +40,7 @@ const READ_LEASE_MS_MAX = 300;
 interface Registry {
   readonly byName: ReadonlyMap<string, LocalKeyspace>;
   readonly directory: DirectoryState | undefined;
+  readonly upgrades: Pick<KeyspaceUpgrades, "forShards">;
 }
 
 /** Builds shards, and gives them their keyspace's module, hook and settings. */
@@ -65,7 +67,8 @@ export class LocalShards {
     const place = createNodeContext(this.core, group.name, name);
     const hashOf = (key: Uint8Array) =>
       keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
-    const shard = new NativeShard({ ...common, index, followers, place, hashOf });
+    const upgrades = this.registry.upgrades.forShards(name);
+    const shard = new NativeShard({ ...common, index, followers, place, hashOf, upgrades });
     shard.localReads.version = keyspace.readVersion;
     shard.expiry = keyspace.expiry;
     this.numbers.set(shard, number);

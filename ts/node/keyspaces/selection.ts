@@ -12,7 +12,8 @@ import type { SelectionPlan } from "../../config/options/list-options.ts";
 import type { IndexedReply, KeySelection, SelectedReply } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { BULK_SHARDS_PER_NODE, type BulkCommands } from "./bulk-commands.ts";
-import { INDEX_POLL_MS, type Listing, rangesOf, stillBuilding } from "./listing.ts";
+import { rangesOf } from "./key-pages.ts";
+import { INDEX_POLL_MS, type Listing, stillBuilding } from "./listing.ts";
 
 /** All shards get the first read at once, so it is short. Leaders limit the later ones. */
 const FIRST_COUNT_KEYS = 256;
@@ -161,12 +162,14 @@ export class Selections {
       limit,
       ...(index && { index: index.number }),
     } as const;
+    const { listing } = this;
     const [since, deadline] = [performance.now(), new Deadline(totalTimeoutMs(call))];
     for (;;) {
-      const bytes = await this.listing.ask(keyspace, start, read, call);
+      const bytes = await listing.ask(keyspace, start, read, call);
       const reply = decodeValue(bytes) as SelectedReply | IndexedReply;
-      if (reply.type === "selected") return reply;
-      await this.listing.checkExists(keyspace, index, reply, call);
+      if (reply.type === "indexed") await listing.checkMayComplete(keyspace, index, reply, call);
+      else if (await listing.isCovered(keyspace, index, reply, call)) return reply;
+      else call = { ...call, consistency: "linearizable" };
       if (deadline.isOver()) throw stillBuilding(keyspace.name, index);
       await pause(pollDelayMs(INDEX_POLL_MS, since), call.signal);
     }

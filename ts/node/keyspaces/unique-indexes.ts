@@ -1,4 +1,4 @@
-/** Takes a new unique index through its stages (docs/internals/unique-indexes.md). */
+/** Takes a unique index through its stages, and searches it for duplicates (docs/internals/unique-indexes.md). */
 
 import { decodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -21,9 +21,10 @@ import { INVALID_ENTRIES } from "../../config/options/index-options.ts";
 import { orderedKey } from "../../replica/addon/ordered-key.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { IndexedReply, KeyBounds } from "../../shard/protocol/requests.ts";
-import { INDEX_POLL_MS, type Listing, rangesOf, stillBuilding } from "./listing.ts";
+import { rangesOf } from "./key-pages.ts";
+import { INDEX_POLL_MS, type Listing, type MergedPage, stillBuilding } from "./listing.ts";
 
-/** Dependencies of `completeUniqueIndex`. */
+/** Dependencies of `UniqueIndexes`. */
 export interface UniqueIndexContext {
   readonly listing: Listing;
   /** The keyspace in the local directory. @throws `NO_SUCH_KEYSPACE` */
@@ -32,23 +33,54 @@ export interface UniqueIndexContext {
   endStage(keyspace: string, index: number, stage: UniqueStage): Promise<void>;
 }
 
-/**
- * Starts enforcing an index that has been built, and checks the existing keys. Any number of
- * processes may do so at once, and each continues from the stage in the directory.
- * @throws `UNIQUE_VIOLATION` with the duplicates. The index then stays enforced.
- */
-export async function completeUniqueIndex(
-  context: UniqueIndexContext,
-  name: string,
-  index: StoredIndex,
-): Promise<void> {
-  const { listing } = context;
-  if (index.stage === "building") await context.endStage(name, index.number, "building");
-  const keyspace = context.entry(name);
-  await waitUntilLogged(listing, keyspace, index);
-  const duplicates = await findDuplicates(listing, keyspace, index);
-  if (duplicates.length > 0) throw duplicatesError(name, index, duplicates);
-  await context.endStage(name, index.number, "checking");
+/** Any number of processes may advance an index at once. Each continues from the directory's stage. */
+export class UniqueIndexes {
+  private readonly context: UniqueIndexContext;
+  /** By keyspace and index, terms that the last search found on several keys. */
+  private readonly duplicated = new Map<string, string>();
+
+  constructor(context: UniqueIndexContext) {
+    this.context = context;
+  }
+
+  /** Makes the leaders check new terms. */
+  async enforce(keyspace: string, { number, stage }: StoredIndex): Promise<void> {
+    if (stage === "building") await this.context.endStage(keyspace, number, stage);
+  }
+
+  /**
+   * Enforces an index that has been built, and checks the existing keys. Returns the `UNIQUE_VIOLATION`
+   * if there are duplicates. The index then stays enforced.
+   */
+  async complete(name: string, index: StoredIndex): Promise<RaftKVError | null> {
+    const { context } = this;
+    await this.enforce(name, index);
+    const keyspace = context.entry(name);
+    await waitUntilLogged(context.listing, keyspace, index);
+    const violation = await this.search(keyspace, index);
+    if (violation === null) await context.endStage(name, index.number, "checking");
+    return violation;
+  }
+
+  /** Reads the whole index. Returns the `UNIQUE_VIOLATION` that lists its duplicates, if it has any. */
+  async search(keyspace: KeyspaceEntry, index: StoredIndex): Promise<RaftKVError | null> {
+    const found = await findDuplicates(this.context.listing, keyspace, index);
+    const [terms] = found.keys();
+    if (terms === undefined) this.duplicated.delete(idOf(keyspace, index));
+    else this.duplicated.set(idOf(keyspace, index), terms);
+    return terms === undefined ? null : duplicatesError(keyspace.name, index, [...found.values()]);
+  }
+
+  /** Whether a duplicate from the last search still exists, which takes one page to find out. */
+  async hasKnownDuplicate(keyspace: KeyspaceEntry, index: StoredIndex): Promise<boolean> {
+    const terms = this.duplicated.get(idOf(keyspace, index));
+    if (terms === undefined) return false;
+    return (await keysWith(this.context.listing, keyspace, index, terms)).length > 1;
+  }
+}
+
+function idOf(keyspace: KeyspaceEntry, index: StoredIndex): string {
+  return `${keyspace.number} ${index.number}`;
 }
 
 /** Waits until every shard has logged the current definitions, which bind all its later leaders. */
@@ -71,32 +103,48 @@ async function waitUntilLogged(
   await Promise.all(waits);
 }
 
-/** Lists keys with equal terms, in index order. A group with one key more than is reported was cut. */
+function readPage(
+  listing: Listing,
+  keyspace: KeyspaceEntry,
+  index: StoredIndex,
+  selection: KeyBounds & { readonly limit: number },
+): Promise<MergedPage> {
+  const plan = { ...selection, reverse: false, query: undefined, scope: "", call: OWN_CALL };
+  return listing.page(keyspace, plan, index);
+}
+
+/** The first keys with some terms. There is one more than is reported if the group was cut. */
+async function keysWith(
+  listing: Listing,
+  keyspace: KeyspaceEntry,
+  index: StoredIndex,
+  terms: string,
+): Promise<unknown[]> {
+  const bounds = { lower: terms, upper: terms + INVALID_ENTRIES.lower };
+  const limit = KEYS_PER_DUPLICATE_MAX + 1;
+  const { entries } = await readPage(listing, keyspace, index, { ...bounds, limit });
+  return entries.map(({ key }) => key);
+}
+
+/** Finds the keys that share terms, by those terms and in index order. */
 async function findDuplicates(
   listing: Listing,
   keyspace: KeyspaceEntry,
   index: StoredIndex,
-): Promise<unknown[][]> {
-  const read = (bounds: KeyBounds, limit: number) => {
-    const plan = { ...bounds, limit, reverse: false, query: undefined, scope: "", call: OWN_CALL };
-    return listing.page(keyspace, plan, index);
-  };
-  const keysWith = async (terms: string, limit: number) => {
-    const { entries } = await read({ lower: terms, upper: terms + INVALID_ENTRIES.lower }, limit);
-    return entries.map(({ key }) => key);
-  };
-  const duplicates: unknown[][] = [];
+): Promise<Map<string, unknown[]>> {
+  const duplicates = new Map<string, unknown[]>();
   let previous = { terms: "", count: 0 };
   for (let lower: string | null = ""; lower !== null;) {
     await scheduler.yieldIfDue();
-    const page = await read({ lower, upper: INVALID_ENTRIES.lower }, LIST_ENTRIES_MAX);
+    const selection = { lower, upper: INVALID_ENTRIES.lower, limit: LIST_ENTRIES_MAX };
+    const page: MergedPage = await readPage(listing, keyspace, index, selection);
     for (const [at, { key }] of page.entries.entries()) {
       const terms = (page.positions[at] as string).slice(0, -orderedKey(key).length);
       if (terms !== previous.terms) previous = { terms, count: 0 };
       if (++previous.count !== 2 || hasNullTerm(terms)) continue;
       // A term that moved between two shards' replies is listed twice.
-      const keys = await keysWith(terms, KEYS_PER_DUPLICATE_MAX + 1);
-      if (keys.length > 1 && duplicates.push(keys) === DUPLICATES_MAX) return duplicates;
+      const keys = await keysWith(listing, keyspace, index, terms);
+      if (keys.length > 1 && duplicates.set(terms, keys).size === DUPLICATES_MAX) return duplicates;
     }
     lower = page.resume;
   }

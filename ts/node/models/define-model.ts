@@ -12,7 +12,7 @@ import { checkArguments, validateInput } from "../../base/validation.ts";
 import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
 import { CONTEXT_MEMBERS } from "../../shard/module/command.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
-import type { CommandContext, ValuePerKey } from "../../shard/module/module.ts";
+import type { CommandContext, ModelUpgrade, ValuePerKey } from "../../shard/module/module.ts";
 import { noteReceiver } from "../../shard/module/outside-objects.ts";
 import {
   type AnyFunction,
@@ -25,6 +25,7 @@ import {
   type RetOf,
   readDefinition,
 } from "./define-value.ts";
+import { upgradeIdOf } from "./fingerprint.ts";
 import { ModelSchemas, type Validator } from "./schemas.ts";
 
 /** The last argument of a model's query. It is valid only during the call. */
@@ -230,7 +231,7 @@ export interface ModelDefinition<
   readonly alarm?: NoInfer<
     (value: ValueOf<Initial, Schema>, name: string, context: ModelContext<K>) => void
   >;
-  /** Indexes by name: a list of fields, or `{ fields, unique }`. They read the stored values. */
+  /** Indexes by name: a list of fields, or `{ fields, unique }`. They see values after `upgrade`. */
   readonly indexes?: Indexes;
 }
 
@@ -398,7 +399,16 @@ function asValueDefinition(
         checkImported: (value) => check.check(current(copyValue(value)), "imported value"),
       }),
     },
-    settings,
+    settings: {
+      ...settings,
+      ...(upgrade && {
+        modelUpgrade: {
+          id: upgradeIdOf(upgrade, settings.version),
+          run: current,
+          isValid: () => true,
+        } satisfies ModelUpgrade,
+      }),
+    },
   };
 }
 

@@ -1,7 +1,7 @@
 /** Identifies the code of a module, so that nodes can compare theirs. */
 import { createHash } from "node:crypto";
 import type { ValuePerKey } from "../../shard/module/module.ts";
-import { callChecks, functionsOf } from "./define-value.ts";
+import { type AnyFunction, callChecks, functionsOf } from "./define-value.ts";
 
 /**
  * A short hash of a module's kind and the source text of its functions, ignoring whitespace and
@@ -14,7 +14,16 @@ import { callChecks, functionsOf } from "./define-value.ts";
 export function fingerprintOf(module: ValuePerKey): string {
   const { kind, builtInVersion } = module;
   const code = builtInVersion === undefined ? sourcesOf(module) : [builtInVersion];
-  const text = [kind, ...code].join("\0").replace(/\s+/g, "");
+  return hashOf([kind, ...code]);
+}
+
+/** The same for a model's `upgrade` and its `version`. */
+export function upgradeIdOf(upgrade: AnyFunction, version: unknown): string {
+  return hashOf([version, Function.prototype.toString.call(upgrade)]);
+}
+
+function hashOf(parts: readonly unknown[]): string {
+  const text = parts.join("\0").replace(/\s+/g, "");
   return createHash("sha256").update(text).digest("hex").slice(0, 8);
 }
 

@@ -241,7 +241,8 @@ export class KeyCache implements KeyHolder {
     const calls: Call[] = [];
     for (const key of busy) {
       for (const call of key.batch) if (call.ticket === null && !call.hasNoCaller) calls.push(call);
-      for (const call of key.waiting) if (call.ticket === null) calls.push(call);
+      for (const call of key.waiting)
+        if (call.ticket === null && !call.hasNoCaller) calls.push(call);
       key.reset();
     }
     this.epoch++;

@@ -128,7 +128,9 @@ export class Dispatcher {
     const key = keys.findOf(call);
     if (key !== undefined && !key.isIdle) key.wait(call);
     else if (call.ticket !== null) this.sendCall(call);
-    else this.settled(call, isOwned ? beingRestored() : (shard.outside(call.hash) ?? beingMoved()));
+    // A claim on a key that has moved lapses.
+    else if (!call.hasNoCaller)
+      this.settled(call, isOwned ? beingRestored() : (shard.outside(call.hash) ?? beingMoved()));
   }
 
   /** Whether a restore blocks a command's key. Transactions are checked before they claim theirs. */

@@ -9,7 +9,7 @@ import type { KeyCache } from "../cache/key-cache.ts";
 import type { CommandRunner } from "../module/command.ts";
 import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
 import type { Subscriptions } from "./read/subscriptions.ts";
-import type { ShardContext } from "./shard-context.ts";
+import type { ClusterUpgrades, ShardContext } from "./shard-context.ts";
 
 /** The node's services and the shard's own objects. `NativeShard` creates it. */
 export interface LeaderContext extends ShardContext {
@@ -23,6 +23,7 @@ export interface LeaderContext extends ShardContext {
     outside(hash: number): Refusal | null;
     answerListedFromCache(sought: LookupKey, argument: undefined): unknown;
   };
+  readonly upgrades: ClusterUpgrades;
   readonly keys: KeyCache;
   readonly subscriptions: Subscriptions;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */

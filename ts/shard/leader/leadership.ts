@@ -5,11 +5,14 @@ import { copyValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { atTickEnd } from "../../base/flow/scheduler.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
+import { HASH_END } from "../../base/limits.ts";
+import { NO_EXPIRY_FILTER } from "../../replica/addon/engine-types.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import type { CachedKey } from "../cache/cached-key.ts";
 import type { CommittedKey } from "../cache/committed.ts";
 import type { Call } from "../commands/calls.ts";
 import { isDiscarded, readApplyResult, type StepCommand } from "../format/entry.ts";
+import type { ModelUpgrade } from "../module/module.ts";
 import type { ShardObserver } from "../module/observer.ts";
 import { schemaFailureIn } from "../module/schema-refusal.ts";
 import type { CommandId } from "../protocol/command-id.ts";
@@ -18,6 +21,7 @@ import { ControlEntries } from "./control-entries.ts";
 import { Dispatcher } from "./dispatcher.ts";
 import { AlarmDispatcher, ExpiryScanner, QueryExpiry } from "./expiry/expiry.ts";
 import { deliverPending } from "./hooks/pending-events.ts";
+import { IndexCoverage } from "./index-coverage.ts";
 import { Intake } from "./intake/intake.ts";
 import type { LeaderContext } from "./leader-context.ts";
 import { readHolders } from "./read/listing.ts";
@@ -28,6 +32,7 @@ import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { UniqueTerms } from "./unique/unique-terms.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
 import { KeyQueues } from "./write/key-queues.ts";
+import { KeyRewriter } from "./write/key-rewriter.ts";
 import { PutGate } from "./write/put-gate.ts";
 
 /** The hash, the length and the expiry time that precede each key of a "puts applied" event. */
@@ -47,6 +52,7 @@ export class Leadership {
   readonly transactions: ShardTransactions;
   readonly puts: PutGate;
   readonly unique: UniqueTerms;
+  readonly coverage: IndexCoverage;
   private readonly context: LeaderContext;
   private readonly queues: KeyQueues;
   private readonly bulk: BulkOperations;
@@ -167,14 +173,60 @@ export class Leadership {
       logTime: async () => void (await this.control.logAlone(() => undefined)),
     });
     this.transactions = this.createTransactions();
+    this.coverage = this.createCoverage();
+  }
+
+  private createCoverage(): IndexCoverage {
+    const { queues, bulk } = this;
+    const { engine, group, shard, keys, hashOf, upgrades, failed } = this.context;
+    const barrier = () => this.control.logAlone(() => undefined);
+    const run = (work: () => void) => this.runOutsideEvent(work);
+    const owns = (hash: number) => shard.owns(hash);
+    const converter = () => this.coverage.converter;
+    return new IndexCoverage({
+      cluster: upgrades,
+      rewriter: new KeyRewriter({ keys, queues, bulk, hashOf, owns, converter, run, barrier }),
+      range: () => shard.range,
+      records: (from, bytes) => engine.currentRecords(group, from, NO_EXPIRY_FILTER, bytes, false),
+      drain: async () => {
+        if (!(await barrier())) return false;
+        const { locks } = this.transactions;
+        const locked = locks.lockedKeys(() => true);
+        if (locked.length === 0) return true;
+        return (await new Promise((resolve) => locks.afterRelease(locked, resolve))) === "unlocked";
+      },
+      failed,
+    });
+  }
+
+  /** Adopts the module's `upgrade` and the keyspace's indexes. Writes are converted from now on. */
+  convertFor(upgrade: ModelUpgrade | undefined, { indexes }: IndexSet): void {
+    const { coverage, unique, context } = this;
+    const before = coverage.converter;
+    coverage.configure(upgrade, indexes);
+    const { converter } = coverage;
+    if (converter === before) return;
+    unique.converter = context.runner.converter = context.alarmRunner.converter = converter;
+    if (!this.isLeading) return;
+    // The batches that are being checked have run without it.
+    this.dispatcher.writeNow();
+    unique.beginEpoch();
   }
 
   private createUniqueTerms(): UniqueTerms {
-    const { engine, group, shard, transactionPeers } = this.context;
+    const { engine, group, shard, transactionPeers, upgrades } = this.context;
     return new UniqueTerms({
       keyspace: shard.keyspace,
-      holdersOf: (index, terms, { start, end }) =>
-        readHolders(engine, group, { start, end, index, terms }),
+      holdersOf: async (index, terms, { start, end }) =>
+        this.coverage.coveredBelow(index) < HASH_END
+          ? null
+          : readHolders(engine, group, {
+              start,
+              end: Math.min(end, shard.range.end),
+              index,
+              terms,
+            }),
+      coversOtherReleases: (index) => upgrades.coversOtherReleases(index),
       isSettled: (key) => shard.answerListedFromCache(key, undefined) === undefined,
       owns: (hash) => shard.owns(hash),
       // A bulk operation may be waiting for it.
@@ -367,6 +419,7 @@ export class Leadership {
     this.scanner.start();
     this.queues.ids.start();
     this.transactions.begin();
+    this.coverage.reset(true);
     this.puts.update();
   }
 
@@ -494,6 +547,7 @@ export class Leadership {
     const { callers, keys } = this.context;
     for (const { request, isProposed } of keys.clear(this.queues.busy()))
       callers.returnToCaller(request, isProposed);
+    this.coverage.reset(false);
     this.control.giveUp();
     this.intake.clear();
     this.dispatcher.tickets.clear();
@@ -517,6 +571,7 @@ export class Leadership {
 
   stepDown(): void {
     this.isLeading = false;
+    this.coverage.reset(false);
     this.queues.hookQueue.stop();
     this.queues.ids.stop();
     this.scanner.stop();

@@ -59,11 +59,12 @@ import type { HashRange } from "../protocol/status.ts";
 import { KeyLookup } from "../read-cache/key-lookup.ts";
 import { KeyspaceFollowers, LocalReads } from "../read-cache/local-reads.ts";
 import { IndexBuilder } from "./index-builder.ts";
+import type { IndexCoverage } from "./index-coverage.ts";
 import { Leadership } from "./leadership.ts";
 import { ABSENT } from "./read/listing.ts";
 import { answerRead, beingMoved, expiryPending } from "./read/reads.ts";
 import { Subscriptions } from "./read/subscriptions.ts";
-import type { ShardContext } from "./shard-context.ts";
+import type { ClusterUpgrades, ShardContext } from "./shard-context.ts";
 import { ownershipOf, statusOf, UNINITIALIZED_INFO } from "./shard-status.ts";
 import type { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { RangeCopy } from "./transfer/range-copy.ts";
@@ -71,6 +72,15 @@ import type { UniqueTerms } from "./unique/unique-terms.ts";
 
 /** How often a receiver checks whether its clock and indexes have caught up with the sender's. */
 const CLOCK_POLL_MS = 20;
+
+/** For a consensus group, which has no indexes. */
+const NO_UPGRADES: ClusterUpgrades = {
+  mayConvert: async () => true,
+  isVerified: async () => false,
+  seemsVerified: () => false,
+  affects: () => undefined,
+  coversOtherReleases: async () => true,
+};
 
 /** The constructor options of `NativeShard`. */
 export interface NativeShardOptions {
@@ -82,6 +92,7 @@ export interface NativeShardOptions {
   /** Shared by the keyspace's shards on this node. A consensus group has no local reads. */
   readonly followers?: KeyspaceFollowers;
   readonly place: ShardContext;
+  readonly upgrades?: ClusterUpgrades;
   /** Set for a consensus group, whose commands all use one implicit key. */
   readonly hasOneKey?: boolean;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
@@ -170,7 +181,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.meter = this.runner.meter;
     this.alarmRunner = new CommandRunner(keyspace, alarmModule(module));
     for (const runner of [this.runner, this.alarmRunner]) runner.isNative = true;
-    this.replaceModule(module);
+    this.runModule(module);
     this.keys = new KeyCache(this, index, callers, heap);
     const { followers = new KeyspaceFollowers() } = options;
     this.lookup = new KeyLookup(this, this.keys, followers.index, place);
@@ -192,6 +203,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       group,
       ...place,
       shard: this,
+      upgrades: options.upgrades ?? NO_UPGRADES,
       onlyKey: this.onlyKey,
       subscriptions: this.subscriptions,
       keys: this.keys,
@@ -203,6 +215,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       hashOf: options.hashOf ?? (() => null),
       mayGrantLeases: () => this.localReads.isAllowed && place.isListening,
     });
+    this.leadership.convertFor(module.modelUpgrade, this.indexBuilder.declared);
   }
 
   /** The shard's part in transactions, which it serves only while this node leads. */
@@ -213,6 +226,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
   /** Its part in unique indexes. */
   get unique(): UniqueTerms {
     return this.leadership.unique;
+  }
+
+  /** How far its indexes cover the values that the module's `upgrade` returns. */
+  get coverage(): IndexCoverage {
+    return this.leadership.coverage;
   }
 
   get observer(): ShardObserver | null {
@@ -298,6 +316,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     const checks = indexes.indexes.length === 0 ? null : new TermChecks(this.keyspace, indexes);
     for (const runner of [this.runner, this.alarmRunner]) runner.termChecks = checks;
     this.leadership.enforce(indexes);
+    this.leadership.convertFor(this.module.modelUpgrade, indexes);
     this.leadership.puts.update();
     this.indexBuilder.declare(indexes);
   }
@@ -315,6 +334,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
 
   /** Takes effect with the next command or query. Must not be called from within one. */
   replaceModule(bound: ValuePerKey): void {
+    this.runModule(bound);
+    this.leadership.convertFor(bound.modelUpgrade, this.indexBuilder.declared);
+  }
+
+  private runModule(bound: ValuePerKey): void {
     const module = (this.heldSince !== null && bound.whileRestoring?.(this.heldSince)) || bound;
     this.boundModule = bound;
     this.module = module;
@@ -603,7 +627,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
       const found = readCommitted(engine, group, writer.bytes.subarray(0, writer.length));
       return found.ends !== 0 && found.ends <= now ? undefined : found;
     };
-    return planRestore({ ...rule, entries }, range, now, find, module)?.reply;
+    return planRestore({ ...rule, entries }, range, now, find, module, this.coverage.converter)
+      ?.reply;
   }
 
   /** Adds or forgets idempotency keys. Resolves to `false` if that may not have happened. */
@@ -659,6 +684,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.refreshInfo();
     this.leadership.scanner.expect(0);
     if (this.ownedTo - this.ownedFrom === hashes) return;
+    if (this.ownedTo - this.ownedFrom > hashes) this.coverage.reset(true);
     this.unique.beginEpoch();
     this.leadership.scheduleHookEvents();
   }

@@ -37,6 +37,20 @@ export interface TransactionPeers {
   readonly loadedValues: LoadedValues;
 }
 
+/** What the cluster knows about the `upgrade` of a shard's keyspace. None of these rejects. */
+export interface ClusterUpgrades {
+  /** Whether all members run this `upgrade`, and the directory expects values to be converted. */
+  mayConvert(id: string): Promise<boolean>;
+  /** Whether all values were found converted, and no other `upgrade` has run since. */
+  isVerified(id: string): Promise<boolean>;
+  /** Like `isVerified`, by this node's metadata, which may lag. */
+  seemsVerified(id: string): boolean;
+  /** Reports that this `upgrade` changes the terms of a stored value. */
+  affects(id: string, index: number): void;
+  /** Whether an index also covers the shards whose leaders run another `upgrade`. */
+  coversOtherReleases(index: number): Promise<boolean>;
+}
+
 /** A native shard's dependencies on its node. */
 export interface ShardContext {
   /** Whether the group has replicas on other nodes. */

@@ -20,6 +20,7 @@ import type { CommandContext, ValuePerKey } from "./module.ts";
 import { OutsideCheck } from "./outside-objects.ts";
 import { SchemaViolation, schemaRefusal } from "./schema-refusal.ts";
 import type { TermChecks } from "./term-checks.ts";
+import type { TermConverter } from "./term-converter.ts";
 import { WorkMeter } from "./work-meter.ts";
 
 /** The time and random source of a command. */
@@ -104,6 +105,8 @@ export class CommandRunner {
   isIsolated = false;
   /** Set if the keyspace has declared indexes. */
   termChecks: TermChecks | null = null;
+  /** Set if, in addition, the module has `upgrade`. */
+  converter: TermConverter | null = null;
   module: ValuePerKey;
   /** Callers time their commands with it, because only they know the key's hash. */
   readonly meter: WorkMeter = new WorkMeter();
@@ -146,6 +149,7 @@ export class CommandRunner {
       isCalling = false;
       problem = this.acceptOutcome(outcome, previous) ?? this.acceptExpiry();
       if (problem === null && context.areAlarmsAssigned) problem = this.acceptAlarms();
+      if (problem === null && this.converter !== null) this.convert(this.converter);
       const isKept = this.isMarkedUnchanged && this.next === previous && !this.isIsolated;
       if (problem === null && !isKept) refusal = this.termChecks?.check(key, this.next) ?? null;
     } catch (thrown) {
@@ -167,6 +171,14 @@ export class CommandRunner {
     this.result = undefined;
     this.ret = undefined;
     this.next = undefined;
+  }
+
+  /** `upgrade` may derive an indexed field from one that the command has changed. */
+  private convert(converter: TermConverter): void {
+    const converted = converter.convert(this.next);
+    if (converted === this.next) return;
+    this.next = converted;
+    this.context.unchanged = false;
   }
 
   private acceptExpiry(): string | null {

@@ -66,6 +66,16 @@ export interface Put<Value = unknown> {
   readonly ttl: number | undefined;
 }
 
+/** @internal A model's `upgrade`, as its indexes need it. */
+export interface ModelUpgrade {
+  /** A hash of its source text and the model's `version`, by which nodes compare theirs. */
+  readonly id: string;
+  /** Returns a stored value as the model's functions receive it. May throw. */
+  run(stored: unknown): unknown;
+  /** Whether a result may be stored. */
+  isValid(value: unknown): boolean;
+}
+
 /** The return value of a query: the caller's result and the query's load. */
 export type QueryOutcome<QueryRet> = readonly [ret: QueryRet, load: number];
 
@@ -126,6 +136,8 @@ export interface ValuePerKey<
    * `applyPut`. It runs on the caller, and must not throw.
    */
   asPut?(key: Key, arg: Command): Put<Value> | undefined;
+  /** @internal Set for a model with `upgrade`. */
+  readonly modelUpgrade?: ModelUpgrade | undefined;
   /** @internal Keys and arguments are generated, so a repeated transaction has other ones. */
   readonly generatesCalls?: boolean | undefined;
   /** @internal Throws if an import must not store a value. */

@@ -282,6 +282,12 @@ export interface KeySelection extends HashRange, KeyBounds {
   readonly index?: number | undefined;
 }
 
+/** Part of a reply about a declared index. */
+export interface UpgradeStamp {
+  /** Identifies the `upgrade` whose results the index covers, if the replica's module has one. */
+  readonly upgrade?: string;
+}
+
 /** Counts the first keys of a selection. The shard must own `start`. */
 export interface CountRead extends KeySelection {
   readonly type: "count";
@@ -300,7 +306,7 @@ export interface ClearCommand extends KeySelection {
 }
 
 /** Answer to `count` and `clear`, for the hashes of the request that the shard owns. */
-export interface SelectedReply extends HashRange {
+export interface SelectedReply extends HashRange, UpgradeStamp {
   readonly type: "selected";
   readonly count: number;
   /** If more keys may follow: the start and lower bound for them, and one's hash if known. */
@@ -328,7 +334,7 @@ export interface ListRead extends KeySelection {
 export type ListedEntry = readonly [ordered: string, key: unknown, answer: PackedAnswer];
 
 /** Answer to `list`. */
-export interface ListReply {
+export interface ListReply extends UpgradeStamp {
   readonly type: "list";
   /** The reply covers the hashes from the request's `start` to below this one. */
   readonly end: number;
@@ -348,7 +354,7 @@ export interface IndexedRead {
   readonly scanTo?: number;
 }
 
-/** The keys with a hash from the request's `from` to below `next` whose values have an obstacle. */
+/** The keys with a hash from the request's `from` to below `next` whose values have an obstacle or cannot be converted. */
 export interface FoundObstacles {
   readonly next: number;
   readonly count: number;
@@ -357,7 +363,7 @@ export interface FoundObstacles {
 }
 
 /** Answer to `indexed`, and to `list` while the index is incomplete. */
-export interface IndexedReply {
+export interface IndexedReply extends UpgradeStamp {
   readonly type: "indexed";
   /** All of the shard's keys with a lower hash are indexed. `HASH_END` once it is complete. */
   readonly below: number;
@@ -368,6 +374,8 @@ export interface IndexedReply {
   /** For a declared index: the version of the definitions in the shard's log. */
   readonly version?: number;
   readonly obstacles?: FoundObstacles;
+  /** The values from `below` on wait to be converted, which needs all members to run that `upgrade`. */
+  readonly needsConversion?: true;
 }
 
 /** A query forwarded by another node. */

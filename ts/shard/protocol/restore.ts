@@ -9,6 +9,7 @@ import { copyValue, Reader, Writer, writeComparableValue } from "../../base/code
 import { alarmTimes } from "../module/alarms.ts";
 import { isAmount } from "../module/command.ts";
 import type { ValuePerKey } from "../module/module.ts";
+import type { TermConverter } from "../module/term-converter.ts";
 import type { ShardEntry } from "./entry.ts";
 import { type EntryImage, HOOK_CALL_SIZE, readEntry } from "./entry-codec.ts";
 import type { PlacedReply, ShardCommand } from "./requests.ts";
@@ -31,6 +32,9 @@ export const NOTHING_PLACED: PlacedReply = {
 /** The refusal message for malformed entries. */
 export const MALFORMED_ENTRY = "a backup entry is malformed";
 
+/** An entry to write. If its value was converted for an index, `saved` is the one in the backup. */
+export type TakenEntry = EntryImage & { readonly saved?: unknown };
+
 type CurrentEntry = Pick<ShardEntry, "value" | "size"> &
   Partial<Pick<EntryImage, "ends" | "alarms">>;
 
@@ -47,13 +51,14 @@ export function planRestore(
   now: number,
   find: (image: EntryImage) => CurrentEntry | undefined,
   module?: ValuePerKey,
+  converter?: TermConverter | null,
 ): {
-  readonly taken: readonly EntryImage[];
+  readonly taken: readonly TakenEntry[];
   readonly calls: readonly EntryImage[];
   readonly reply: PlacedReply;
 } | null {
   const calls: EntryImage[] = [];
-  const taken: EntryImage[] = [];
+  const taken: TakenEntry[] = [];
   let equal = 0;
   let differing = 0;
   let deleted = 0;
@@ -76,10 +81,13 @@ export function planRestore(
     }
     const present = find(image);
     if (isExpired(image, now) && present?.value !== undefined && !exact) continue;
+    const value = converter?.convert(image.value) ?? image.value;
+    const converted = value === image.value ? null : { ...image, value, saved: image.value };
     if (present?.value !== undefined) {
-      const winner = isSame(present, image)
-        ? "current"
-        : !overwrite && !keepExisting && resolveConflict(module, present, image);
+      const winner =
+        isSame(present, image) || (converted !== null && isSame(present, converted))
+          ? "current"
+          : !overwrite && !keepExisting && resolveConflict(module, present, image);
       if (winner === "current") {
         equal++;
         continue;
@@ -87,7 +95,7 @@ export function planRestore(
       if (winner !== "saved" && differing++ === 0) example = image.key;
       if (keepExisting) continue;
     }
-    taken.push(image);
+    taken.push(converted ?? image);
   }
   if (differing > 0 && !overwrite && !keepExisting) taken.length = 0;
   const counts = { placed: taken.length - deleted, equal, ...(exact && { deleted }) };

@@ -26,6 +26,7 @@ function leaderWith(overrides: Partial<UniqueTermsContext> = {}) {
     keyspace: "users",
     owns: (hash) => hash < END,
     holdersOf: async () => ({ end: END, keys: [], isPartial: false }),
+    coversOtherReleases: async () => true,
     isSettled: () => true,
     barrier: async () => undefined,
     hasIntentBefore: () => false,

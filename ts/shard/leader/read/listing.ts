@@ -36,6 +36,7 @@ import type {
   ListedEntry,
   ListRead,
   ListReply,
+  UpgradeStamp,
 } from "../../protocol/requests.ts";
 import type { HashRange } from "../../protocol/status.ts";
 import type { Holders } from "../unique/unique-terms.ts";
@@ -50,6 +51,12 @@ export interface ListedShard {
     indexedBelow(index: number | undefined): number | null;
     readonly loggedVersion: number;
     readonly declared: IndexSet;
+  };
+  /** See `IndexCoverage`. */
+  readonly coverage: {
+    readonly upgradeId: string | undefined;
+    coveredBelow(index: number): number;
+    needsConversion(index: number): boolean;
   };
   /** Reads a page without the keys that have expired at `now`; see `ScanExpiry`. */
   scanAt<Page>(
@@ -106,7 +113,35 @@ export function readIndexed(shard: ListedShard, index: number | undefined): Inde
   const reply = { type: "indexed", below: below ?? 0, end: shard.range.end } as const;
   if (index === undefined) return reply;
   const version = shard.indexBuilder.loggedVersion;
-  return below === null ? { ...reply, version, isDropped: true } : { ...reply, version };
+  if (below === null) return { ...reply, version, isDropped: true };
+  const { coverage } = shard;
+  if (coverage.upgradeId === undefined) return { ...reply, version };
+  return {
+    ...reply,
+    below: Math.min(below, coverage.coveredBelow(index)),
+    version,
+    upgrade: coverage.upgradeId,
+    ...(coverage.needsConversion(index) && { needsConversion: true }),
+  };
+}
+
+/**
+ * The part of a selection that a declared index covers, or `null` if it is incomplete. The engine may
+ * own a range already that the leader has yet to examine.
+ */
+export function coveredPart<Read extends KeySelection>(
+  shard: ListedShard,
+  read: Read,
+): Read | null {
+  if (read.index === undefined || shard.coverage.upgradeId === undefined) return read;
+  if (shard.coverage.coveredBelow(read.index) < HASH_END) return null;
+  return { ...read, end: Math.min(read.end, shard.range.end) };
+}
+
+/** Names the `upgrade` for a reply about an index. Take it before the read, which may outlast it. */
+export function stampOf({ coverage }: ListedShard, index: number | undefined): UpgradeStamp | null {
+  const { upgradeId } = coverage;
+  return index === undefined || upgradeId === undefined ? null : { upgrade: upgradeId };
 }
 
 /** The reply if the engine has no page: the index is incomplete, or the range has just moved. */
@@ -126,16 +161,19 @@ export function readList(
   now: number,
   waits: boolean,
 ): MaybePromise<ListReply | IndexedReply | Refusal> {
-  const { start, end, reverse, limit, index } = read;
+  const covered = coveredPart(shard, read);
+  if (covered === null) return withoutPage(shard, read.index);
+  const { start, end, reverse, limit, index } = covered;
   const [lower, upper] = [Buffer.from(read.lower, "latin1"), Buffer.from(read.upper, "latin1")];
-  const { group } = shard;
+  const [{ group }, stamp] = [shard, stampOf(shard, index)];
   const reading = shard.scanAt(now, waits, (time) =>
     engine.listShard(group, start, end, lower, upper, reverse, limit, time, waits, index),
   );
   return andThen(reading, (page) => {
     if (page instanceof Refusal) return page;
-    if (page !== null) return replyOf(shard, engine, page, read);
-    return withoutPage(shard, index);
+    if (page === null) return withoutPage(shard, index);
+    const reply = replyOf(shard, engine, page, read);
+    return reply instanceof Refusal ? reply : { ...reply, ...stamp };
   });
 }
 

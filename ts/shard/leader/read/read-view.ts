@@ -35,6 +35,8 @@ export interface ViewSource extends LoadCounter {
   readonly range: HashRange;
   readonly module: ValuePerKey;
   readonly mayBeBlocked: readonly BlockedKeys[];
+  readonly indexBuilder: Pick<ListedShard["indexBuilder"], "declared">;
+  readonly coverage: ListedShard["coverage"];
 }
 
 /** The engine has no page only if the view lacks the index, which then never grows. */
@@ -57,6 +59,7 @@ export class ReadView implements ListedShard {
   /** The time at which TTLs are judged. It is set once all of the snapshot's views are open. */
   now = 0;
   readonly indexBuilder: ListedShard["indexBuilder"] = NO_INDEX;
+  readonly coverage: ListedShard["coverage"];
   readonly view: ShardView;
   private readonly source: ViewSource;
   private readonly module: ValuePerKey;
@@ -78,6 +81,15 @@ export class ReadView implements ListedShard {
     this.range = { start: source.range.start, end: source.range.end };
     this.module = source.module;
     this.blocked = source.mayBeBlocked;
+    const { coverage, indexBuilder } = source;
+    const covered = new Map(
+      indexBuilder.declared.indexes.map(({ number }) => [number, coverage.coveredBelow(number)]),
+    );
+    this.coverage = {
+      upgradeId: coverage.upgradeId,
+      coveredBelow: (index) => covered.get(index) ?? 0,
+      needsConversion: () => false,
+    };
   }
 
   /** Answers an encoded `ShardRead`, which may come from a client. @throws if the disk is unreadable */

@@ -51,8 +51,8 @@ import type { KeyLookup } from "../../read-cache/key-lookup.ts";
 import { statusImageOf } from "../shard-status.ts";
 import type { RangeCopy } from "../transfer/range-copy.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
-import { checkListRead, isListed, type ListedShard, readIndexed, readList } from "./listing.ts";
-import { readObstacles } from "./obstacle-scan.ts";
+import { checkListRead, isListed, readIndexed, readList } from "./listing.ts";
+import { readObstacles, type ScannedShard } from "./obstacle-scan.ts";
 import { expiredAt, expiryFields, type PresentEngine, readRecords } from "./present.ts";
 import { checkSelection, readCount } from "./selection.ts";
 import type { Subscriptions } from "./subscriptions.ts";
@@ -84,7 +84,7 @@ export interface LockedKeys {
 }
 
 /** The shard that is read. */
-export interface ReadShard extends HostedShard, ListedShard {
+export interface ReadShard extends HostedShard, ScannedShard {
   readonly info: NativeShardInfo;
   /** The last index that the engine has applied. */
   readonly applied: number;

@@ -13,7 +13,7 @@ import {
   type SelectedReply,
 } from "../../protocol/requests.ts";
 import { isRange } from "../../protocol/status.ts";
-import { ABSENT, type ListedShard, withoutPage } from "./listing.ts";
+import { ABSENT, coveredPart, type ListedShard, stampOf, withoutPage } from "./listing.ts";
 
 /** Bounds the time that one read spends on the event loop. */
 const COUNTED_KEYS_MAX = 16_384;
@@ -109,9 +109,12 @@ export function readCount(
   now: number,
   waits: boolean,
 ): MaybePromise<SelectedReply | IndexedReply | Refusal> {
+  const covered = coveredPart(shard, read);
+  if (covered === null) return withoutPage(shard, read.index);
+  const stamp = stampOf(shard, read.index);
   const limit = Math.min(read.limit, COUNTED_KEYS_MAX);
   const reading = shard.scanAt(now, waits, (countAt) =>
-    selectKeys(engine, shard.group, read, { limit, countAt, waits }),
+    selectKeys(engine, shard.group, covered, { limit, countAt, waits }),
   );
   return andThen(reading, (found) => {
     if (found instanceof Refusal) return found;
@@ -125,6 +128,6 @@ export function readCount(
       if (answer instanceof Refusal) return answer;
       if (answer !== ABSENT) count++;
     }
-    return { ...found.reply, count };
+    return { ...found.reply, count, ...stamp };
   });
 }

@@ -89,7 +89,7 @@ export class StagedKey {
   load = 0;
   /** `null` without unique indexes. */
   readonly terms: StagedTerms | null;
-  private readonly unique: Pick<UniqueTerms, "termsOf">;
+  private readonly unique: Pick<UniqueTerms, "termsOf" | "converter">;
   private alarms: Alarms | null;
   private chunked: ChunkedValue | null;
   private steps: Step[] = [];
@@ -99,8 +99,11 @@ export class StagedKey {
   private encoded: Uint8Array | null = null;
 
   /** `cached` must be loaded. */
-  constructor(cached: CachedKey, unique: Pick<UniqueTerms, "isAny" | "termsOf">) {
-    const committed = unique.isAny ? unique.termsOf(cached.value) : null;
+  constructor(
+    cached: CachedKey,
+    unique: Pick<UniqueTerms, "isAny" | "termsOf" | "heldTermsOf" | "converter">,
+  ) {
+    const committed = unique.isAny ? unique.heldTermsOf(cached.value) : null;
     this.terms = committed && { committed, staged: committed, passed: new Set() };
     this.unique = unique;
     this.cached = cached;
@@ -157,7 +160,13 @@ export class StagedKey {
     for (const term of passedTerms ?? []) this.terms?.passed.add(term);
     this.load = load;
     this.steps = [...steps];
-    this.readLastChange();
+    if (!this.readLastChange()) return;
+    // The draft may be the work of a leader with another release.
+    const { value, size, ends, alarms } = this;
+    const converted = this.unique.converter?.convert(value) ?? value;
+    if (converted === value) return;
+    const [change, content] = this.advance(converted, { nextSize: size, ends, alarms }, false);
+    this.steps.push([change, content, size, encodeExpiryField(ends, alarms), null]);
   }
 
   /** Takes the state from the steps. Returns `false` if they change nothing. */
@@ -215,7 +224,8 @@ export class StagedKey {
 
   /** Replaces the key with a backup entry. Neither the module nor the hook is called. */
   restore(entry: Uint8Array): undefined {
-    const { value, size, ends, alarms } = readEntry(new Reader(entry));
+    const { value: saved, size, ends, alarms } = readEntry(new Reader(entry));
+    const value = this.unique.converter?.convert(saved) ?? saved;
     this.cached.invalidate();
     this.chunked = this.encoded = null;
     // No value equals this one, so the entry is always written.

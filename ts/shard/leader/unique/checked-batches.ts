@@ -6,6 +6,7 @@ import type { Refusal } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { Call } from "../../commands/calls.ts";
 import { stale } from "../../format/entry.ts";
+import type { TermConverter } from "../../module/term-converter.ts";
 import { keyLocked } from "../../protocol/refusals.ts";
 import {
   FINDING,
@@ -99,7 +100,19 @@ export class CheckedBatches {
   /** A value's terms, or `null` without unique indexes. Read them before a command changes it. */
   termsOf(value: unknown): UniqueTerm[] | null {
     const { unique } = this.context;
-    return unique.isAny ? unique.termsOf(value) : null;
+    return unique.isAny ? unique.heldTermsOf(value) : null;
+  }
+
+  /** See `UniqueTerms.converter`. */
+  get converter(): TermConverter | null {
+    return this.context.unique.converter;
+  }
+
+  /** The terms that a value has only after `upgrade`. */
+  termsFromUpgrade(stored: unknown): UniqueTerm[] {
+    const { unique } = this.context;
+    const own = unique.termsOf(stored);
+    return unique.heldTermsOf(stored).filter((term) => !own.includes(term));
   }
 
   /** See `UniqueTerms.checkRestored`. */

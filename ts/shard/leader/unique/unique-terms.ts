@@ -4,6 +4,7 @@ import { type IndexSet, NO_INDEXES } from "../../../base/indexes/definition.ts";
 import { TermReader } from "../../../base/indexes/terms.ts";
 import type { Refusal } from "../../../replica/machine/machine.ts";
 import { invalidTermRefusal } from "../../module/term-checks.ts";
+import type { TermConverter } from "../../module/term-converter.ts";
 import type { ShardEntry } from "../../protocol/entry.ts";
 import type { LookupKey } from "../../protocol/hosted-shard.ts";
 import type { HashRange } from "../../protocol/status.ts";
@@ -39,6 +40,8 @@ export interface UniqueTermsContext {
   owns(hash: number): boolean;
   /** Reads the engine's index. `null`: it is incomplete, or the range has moved. */
   holdersOf(index: number, terms: string, range: HashRange): Promise<Holders | null>;
+  /** See `ClusterUpgrades`. */
+  coversOtherReleases(index: number): Promise<boolean>;
   /** Whether a key certainly exists: it is neither locked nor due to expire. Starts a due expiry. */
   isSettled(key: LookupKey): boolean;
   /** Proposes an empty entry. Resolves once it is applied or may have been lost. */
@@ -64,6 +67,8 @@ export class UniqueTerms {
   /** Whether the keyspace has an enforced unique index, or may have one. */
   isAny = false;
   epoch = 0;
+  /** Set if the module has `upgrade` and the keyspace has indexes of any kind. */
+  converter: TermConverter | null = null;
   readonly reservations: TermReservations = new TermReservations();
   /** Replaced with each epoch. */
   obstacles: Obstacles = new Obstacles(NO_INDEXES);
@@ -140,6 +145,11 @@ export class UniqueTerms {
     return found;
   }
 
+  /** The terms that a key has already, in the application's view. A write that keeps them adds none. */
+  heldTermsOf(stored: unknown): UniqueTerm[] {
+    return this.termsOf(this.converter === null ? stored : this.converter.upgraded(stored));
+  }
+
   /** The new terms of a key that had those in `before`. Those of a dropped index are omitted. */
   insertionsOf(
     { key, hash }: Pick<ShardEntry, "key" | "hash">,
@@ -179,6 +189,9 @@ export class UniqueTerms {
     const find = async (insertion: TermInsertion): Promise<Finding> => {
       const [index, terms] = partsOf(insertion.term);
       if (this.isDropped(index)) return FINDING.free;
+      // The writer's shard answers for leaders that cannot tell what its `upgrade` makes of their values.
+      const isOwn = this.converter !== null && context.owns(insertion.hash);
+      if (isOwn && !(await context.coversOtherReleases(index))) return FINDING.unreachable;
       // Reservations come first, because a write is in the index by the time of their release.
       const reserved = await this.findReservation(request, insertion);
       const holders = await context.holdersOf(index, terms, request);

@@ -13,6 +13,7 @@ import {
   MALFORMED_ENTRY,
   type PlaceCommand,
   planRestore,
+  type TakenEntry,
 } from "../../protocol/restore.ts";
 import { applyBulk, type BulkOperationsContext, isAnswered, resultOf } from "./bulk-entries.ts";
 
@@ -32,7 +33,7 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     if (key.bytes > LIGHT_VALUE_BYTES_MAX) key.unload();
     return { value, size, ends, alarms };
   };
-  const plan = planRestore(command, range(), now, find, context.module());
+  const plan = planRestore(command, range(), now, find, context.module(), checks.converter);
   if (plan === null) {
     settled(call, new Refusal("REJECTED", MALFORMED_ENTRY));
     return true;
@@ -62,8 +63,11 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     call,
     () => result,
     (key, perKeyCall) => {
-      const { value, size, ends, alarms } = images.get(key) as EntryImage;
+      const { value, size, ends, alarms, saved } = images.get(key) as TakenEntry;
       const terms = checks.isEnforcing ? checks.termsOf(queues.values.refresh(key).value) : null;
+      // An overwriting restore has ordered its writes by the saved terms, and could never finish if
+      // others were refused. The index is searched for duplicates afterwards.
+      if (command.owner !== undefined) terms?.push(...checks.termsFromUpgrade(saved));
       if (terms !== null) checks.replaced(key, terms, value);
       key.add(perKeyCall);
       key.set(value, size);

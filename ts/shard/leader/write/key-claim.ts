@@ -1,4 +1,4 @@
-/** A transaction's place in a key's queue. */
+/** A transaction's or a rewrite's place in a key's queue. */
 import type { CachedKey } from "../../cache/cached-key.ts";
 import { Call } from "../../commands/calls.ts";
 import { NOBODY } from "../../commands/senders.ts";

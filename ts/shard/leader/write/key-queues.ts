@@ -45,6 +45,7 @@ import {
   Executor,
   type ExecutorContext,
   isLate,
+  unstorable,
   writeBatch,
 } from "./executor.ts";
 import { FlushPolicy } from "./flush-policy.ts";
@@ -249,7 +250,24 @@ export class KeyQueues {
     key.state = "held";
     this.held.add(key);
     claim.onGranted(key);
-    this.unloadIfHeavy(key);
+    if (key.first === null) this.unloadIfHeavy(key);
+  }
+
+  /** Ends a claim that has just been granted with a batch of its own, which stores `value` if any. */
+  rewrite(key: CachedKey, claim: KeyClaim, value: unknown): void {
+    this.held.delete(key);
+    key.state = "idle";
+    key.add(claim);
+    this.seal(key);
+    if (value === undefined) return;
+    key.chunked = null;
+    key.set(value, key.size);
+    try {
+      key.capture();
+    } catch (thrown) {
+      discardBatch(key, unstorable(thrown));
+    }
+    this.admission.ran(key);
   }
 
   /** The weight of the values that one transaction may load, besides its largest. */

@@ -1,0 +1,210 @@
+/** Indexes on a model with `upgrade`, while members run different releases, reshard or die. */
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
+import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
+import { Listing } from "../../../../ts/node/keyspaces/listing.ts";
+import { UniqueIndexes } from "../../../../ts/node/keyspaces/unique-indexes.ts";
+import { KeyRewriter } from "../../../../ts/shard/leader/write/key-rewriter.ts";
+import {
+  createTestCluster,
+  type TestCluster,
+  type TestNode,
+} from "../../../../ts/tools/testing/index.ts";
+import { newClient } from "../../clients/members.ts";
+import { range } from "../listing/support.ts";
+import { coreOf } from "../support/internals.ts";
+import { eventually } from "../support/waiting.ts";
+import {
+  BY_EMAIL,
+  changesOf,
+  fillOld,
+  isVerified,
+  New,
+  newRelease,
+  Old,
+  PATIENT,
+  renamed,
+} from "./releases.ts";
+
+const NOT_READY = { code: "INDEX_NOT_READY", index: "email", action: "retry" };
+const VIOLATION = { code: "UNIQUE_VIOLATION", index: "email" };
+
+let cluster: TestCluster;
+let a: TestNode;
+let b: TestNode;
+let c: TestNode;
+/** The modules that each node opens when it starts. */
+const deployed = new Map<string, Map<string, typeof Old | typeof New>>();
+
+beforeAll(async () => {
+  cluster = await createTestCluster({
+    options: { balancingInterval: 3_600_000 },
+    async start({ name, kv }) {
+      for (const [keyspace, model] of deployed.get(name) ?? [])
+        await kv.openKeyspace(keyspace, model as typeof New);
+    },
+  });
+  [a, b, c] = cluster.nodes as [TestNode, TestNode, TestNode];
+});
+afterAll(() => cluster.close());
+
+/** Opens a keyspace of two shards with a release, now and after each restart. */
+function deploy<Model extends typeof Old | typeof New>(node: TestNode, name: string, model: Model) {
+  deployed.getOrInsert(node.name, new Map()).set(name, model);
+  const policy = { minShards: 2, maxShards: 4 };
+  return node.kv.openKeyspace(name, model as typeof New, { policy });
+}
+
+async function startOld(name: string, keys: number) {
+  onTestFinished(async () => {
+    vi.restoreAllMocks();
+    for (const modules of deployed.values()) modules.delete(name);
+    await a.kv.deregisterKeyspace(name);
+  });
+  await Promise.all(cluster.nodes.map((node) => deploy(node, name, Old)));
+  return fillOld(c, keys, name);
+}
+
+/** Makes these nodes lead the keyspace's shards, in their order. */
+async function lead(name: string, ...leaders: RaftKVNode[]): Promise<void> {
+  for (const [at, shard] of (await a.kv.shards(name)).entries()) {
+    const { nodeName } = coreOf(leaders[at] ?? leaders[0]!);
+    await eventually(`a leader of ${shard.name}`, async () => {
+      await a.fleet.admin.transferLeader(shard.name, nodeName).catch(() => undefined);
+      return (await a.kv.shards(name))[at]?.leader === nodeName;
+    });
+  }
+}
+
+it("is not ready during a rollout or a rollback, unless upgrade leaves its terms alone", async () => {
+  const old = await startOld("users", 200);
+  await lead("users", a, c);
+  const before = changesOf(a);
+  const users = await deploy(a, "users", New);
+  const [email, city] = [users.index("email"), users.index("city")];
+  expect(await email.status()).toMatchObject({ isReady: false });
+  await expect(email.list()).rejects.toMatchObject(NOT_READY);
+  await expect(email.count()).rejects.toMatchObject(NOT_READY);
+  await expect(
+    a.kv.snapshot([users], (at) => at.keyspace(users).index("email").count()),
+  ).rejects.toMatchObject(NOT_READY);
+  expect(await city.status()).toMatchObject({ isReady: true });
+  expect(await city.count()).toBe(200);
+  expect(changesOf(a)).toBe(before);
+
+  await lead("users", a);
+  const taking = users.at("eve").address("7@", { retry: 0, timeout: 30_000 });
+  expect(await users.at(8).visit()).toBe(1);
+  expect(await a.kv.transaction((tx) => tx.command(users, 9, "visit"))).toBe(1);
+  await expect(taking).rejects.toMatchObject({ code: "SHARD_BUSY", outcome: "not applied" });
+
+  await deploy(b, "users", New);
+  await deploy(c, "users", New);
+  await eventually("a ready index", async () => (await email.status()).isReady);
+  expect(await email.count()).toBe(200);
+  await expect(users.at("eve").address("7@")).rejects.toMatchObject(VIOLATION);
+
+  await deploy(c, "users", Old);
+  await lead("users", c);
+  expect(await email.count()).toBe(200);
+  await old.at("ada").address("ada@", PATIENT);
+  await expect(email.get("ada@")).rejects.toMatchObject(NOT_READY);
+  expect(await email.status()).toMatchObject({ isReady: false });
+  await lead("users", a);
+  await expect(email.get("ada@")).rejects.toMatchObject(NOT_READY);
+  await deploy(c, "users", New);
+  expect((await email.get("ada@", PATIENT))?.key).toBe("ada");
+});
+
+it("reads another release's values once, however many callers there are", async () => {
+  const old = await startOld("audited", 3_000);
+  await lead("audited", c);
+  const upgrade = vi.fn(renamed);
+  const model = { ...newRelease(upgrade), indexes: { city: ["city"] } };
+  const city = (await deploy(a, "audited", model as typeof New)).index("city");
+  expect(upgrade).toHaveBeenCalledTimes(3_000);
+  await old.at("ada").assign({ mail: "ada@", city: "Oslo" });
+  const counts = await Promise.all(range(0, 50).map(() => city.count()));
+  expect(new Set(counts)).toEqual(new Set([3_001]));
+  expect(upgrade).toHaveBeenCalledTimes(3_001);
+});
+
+it("refuses a client's index that the members' release has emptied", async () => {
+  await startOld("served", 20);
+  const client = await newClient([a.address], { insecure: true });
+  const lagging = { ...Old, indexes: { mail: ["mail"] } };
+  await a.kv.createIndex("served", "mail", ["mail"]);
+  const mail = (await client.kv.openKeyspace("served", lagging)).index("mail");
+  expect(await mail.count()).toBe(20);
+  for (const node of cluster.nodes) await deploy(node, "served", New);
+  await eventually("a refusal", async () => !(await mail.status()).isReady);
+  await expect(mail.count()).rejects.toMatchObject({ ...NOT_READY, index: "mail" });
+});
+
+it("converts through writes, a split, a merge and the death of the builder", async () => {
+  await startOld("busy", 6_000);
+  await deploy(a, "busy", New);
+  const users = await deploy(b, "busy", New);
+  await lead("busy", c, b);
+  // Each page waits, so that the conversion outlasts the faults.
+  const { promise: released, resolve: release } = Promise.withResolvers<void>();
+  const { rewrite } = KeyRewriter.prototype;
+  let pages = 0;
+  vi.spyOn(KeyRewriter.prototype, "rewrite").mockImplementation(async function (
+    this: KeyRewriter,
+    keys,
+  ) {
+    if (++pages > 3) await released;
+    return rewrite.call(this, keys);
+  });
+  const building = deploy(c, "busy", New).catch(() => undefined);
+  await eventually("a partial conversion", () => pages > 3);
+  const { progress, isReady } = await users.index("email").status();
+  expect([progress > 0, progress < 1, isReady]).toEqual([true, true, false]);
+  await cluster.kill(c);
+  await building;
+  await cluster.split("busy");
+
+  const visited = range(0, 400).map((at) => 15 * at);
+  const visits = visited.map((key, at) =>
+    at % 4 === 0
+      ? b.kv.transaction((tx) => tx.command(users, key, "visit"), { timeout: 60_000 })
+      : users.at(key).visit(undefined, PATIENT),
+  );
+  release();
+  await Promise.all([...visits, cluster.merge("busy")]);
+  await eventually("a ready index", async () => (await users.index("email").status()).isReady);
+  expect(await users.index("email").count(PATIENT)).toBe(6_000);
+  for (const user of await users.queryMany(visited, "get")) expect(user?.visits).toBe(1);
+  await expect(users.at("eve").address("7@", PATIENT)).rejects.toMatchObject(VIOLATION);
+  await cluster.restart(c);
+});
+
+it("remembers a conversion through a restart, but not through another release", async () => {
+  await startOld("kept", 20);
+  for (const node of cluster.nodes) await deploy(node, "kept", New);
+  await eventually("the record of the conversion", () => isVerified(c, "kept"));
+  // Nothing can write the record again.
+  vi.spyOn(UniqueIndexes.prototype, "search").mockRejectedValue(new Error("unavailable"));
+  await cluster.restart(c);
+  expect(isVerified(c, "kept")).toBe(true);
+  for (const model of [Old, New]) {
+    deployed.get(c.name)?.set("kept", model);
+    await cluster.restart(c);
+    expect(isVerified(c, "kept")).toBe(false);
+  }
+});
+
+it("enforces a unique index whose builder has died", async () => {
+  const open = ({ kv }: TestNode) => openStore<{ email: string }>({ kv, name: "accounts" });
+  const [store] = await Promise.all(cluster.nodes.map(open));
+  await store!.set("ada", { email: "ada@" });
+  const waiting = vi
+    .spyOn(Listing.prototype, "waitUntilIndexed")
+    .mockReturnValueOnce(new Promise(() => undefined));
+  onTestFinished(() => waiting.mockRestore());
+  void c.kv.createIndex("accounts", "email", BY_EMAIL);
+  await eventually("the builder's wait", () => waiting.mock.calls.length > 0);
+  await cluster.kill(c);
+  await eventually("a ready index", async () => (await store!.index("email").status()).isReady);
+  await expect(store!.set("eve", { email: "ada@" }, PATIENT)).rejects.toMatchObject(VIOLATION);
+});

@@ -1,0 +1,213 @@
+/** Indexes on a model with `upgrade`, on one node: what is converted, and what stays as it was. */
+import { join } from "node:path";
+import { Readable } from "node:stream";
+import { expect, it, vi } from "vitest";
+import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
+import { ClusterTarget } from "../../../../ts/admin/backup/target.ts";
+import { findDestination } from "../../../../ts/admin/import-export/destination.ts";
+import { importRecords } from "../../../../ts/admin/import-export/import.ts";
+import { JsonLinesSource } from "../../../../ts/admin/import-export/json-lines.ts";
+import { defineModel, type RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
+import { linesOf } from "../../import-export/support.ts";
+import { range } from "../listing/support.ts";
+import { lifecycleOf } from "../support/internals.ts";
+import { openNode, scratchDirectory } from "../support/nodes.ts";
+import { eventually } from "../support/waiting.ts";
+import { changesOf, fillOld, isVerified, New, newRelease, Old, renamed } from "./releases.ts";
+
+const VIOLATION = { code: "UNIQUE_VIOLATION", index: "email" };
+const READY = { progress: 1, isReady: true };
+
+function warningsOf(node: RaftKVNode): RaftKVError[] {
+  const warnings: RaftKVError[] = [];
+  node.kv.events.on("warning", (warning) => warnings.push(warning));
+  return warnings;
+}
+
+it("converts the values whose terms differ, once each and with progress", async () => {
+  const node = await openNode();
+  const old = await fillOld(node, 5_000);
+  await Promise.all(range(0, 500).map((key) => old.at(`guest ${key}`).visit()));
+  const before = changesOf(node);
+  const progress: number[] = [];
+  node.kv.events.on("indexProgress", (it) => it.index === "email" && progress.push(it.progress));
+  const upgrade = vi.fn(renamed);
+
+  const users = await node.kv.openKeyspace("users", newRelease(upgrade));
+  expect(changesOf(node) - before).toBe(5_000);
+  // One scan for each kind of index. A conversion is computed twice, and must be stable.
+  expect(upgrade.mock.calls.length).toBeLessThanOrEqual(7 * 5_500);
+  expect([progress[0]! < 1, progress.at(-1)]).toEqual([true, 1]);
+  expect(await users.index("email").status()).toMatchObject({ ...READY, invalid: 0 });
+  expect(await users.index("email").count()).toBe(5_000);
+  await expect(users.at("eve").address("7@")).rejects.toMatchObject(VIOLATION);
+  expect(await users.at(7).visit()).toBe(1);
+
+  upgrade.mockClear();
+  expect((await users.index("email").get("7@"))?.key).toBe(7);
+  expect(upgrade).not.toHaveBeenCalled();
+});
+
+it("writes nothing for an index whose terms upgrade leaves alone", async () => {
+  const node = await openNode();
+  await fillOld(node, 2_000);
+  const before = changesOf(node);
+  const upgrade = vi.fn(renamed);
+  const model = { ...newRelease(upgrade), indexes: { city: ["city"] } };
+  const users = await node.kv.openKeyspace("users", model);
+  expect(await users.index("city").count({ prefix: ["Oslo"] })).toBe(2_000);
+  expect([changesOf(node) - before, upgrade.mock.calls.length]).toEqual([0, 2_000]);
+});
+
+it("keeps the TTL, the alarms and a large Map, and calls no hook", async () => {
+  const node = await openNode();
+  const old = await fillOld(node, 3);
+  const notes = new Map(range(0, 5_000).map((at) => [at, `note ${at}`.repeat(5)]));
+  await old.at(0).assign({ notes });
+  await old.at(1).remind(1_500);
+  const endsAt = await old.at(1).endsAt();
+  const hook = { onCommandCommitted: vi.fn() };
+
+  const users = await node.kv.openKeyspace("users", New, {
+    hook,
+    expiry: { after: 3_600_000, since: "command" },
+  });
+  expect(await users.index("email").count()).toBe(3);
+  expect([await users.at(1).endsAt(), await users.at(2).endsAt()]).toEqual([endsAt, undefined]);
+  expect((await users.at(0).get())?.notes).toEqual(notes);
+  await eventually("the alarm", async () => (await users.at(1).get())?.visits === 1);
+  expect(hook.onCommandCommitted).not.toHaveBeenCalled();
+});
+
+it("converts again when only a function that upgrade calls has changed", async () => {
+  const node = await openNode();
+  await fillOld(node, 100);
+  await node.kv.openKeyspace("users", New);
+  await eventually("the record of the conversion", () => isVerified(node));
+  const withDomain = newRelease((stored) => {
+    const user = renamed(stored);
+    return user.email?.endsWith("@") ? { ...user, email: `${user.email}example.com` } : user;
+  });
+  const users = await node.kv.openKeyspace("users", withDomain);
+  expect((await users.index("email").get("7@example.com"))?.key).toBe(7);
+  expect(await users.index("email").get("7@")).toBeUndefined();
+});
+
+it("leaves and reports the values that upgrade cannot convert", async () => {
+  const node = await openNode();
+  const old = await fillOld(node, 10);
+  for (const key of ["unreadable", "unstable", "unstorable"]) await old.at(key).address(key);
+  const warnings = warningsOf(node);
+  const faulty = newRelease((stored) => {
+    const user = renamed(stored);
+    if (user.email === "unstorable") return { ...user, format: () => "" };
+    return user.email?.startsWith("unstable") ? { ...user, email: `${user.email}!` } : user;
+  });
+
+  const index = (await node.kv.openKeyspace("users", faulty)).index("email");
+  const { invalidKeys, ...status } = await index.status();
+  expect(status).toMatchObject({ ...READY, invalid: 3 });
+  expect(invalidKeys.toSorted()).toEqual(["unreadable", "unstable", "unstorable"]);
+  expect(warnings).toContainEqual(
+    expect.objectContaining({ code: "INVALID_TERM", index: "email" }),
+  );
+  expect(await index.count()).toBe(10);
+
+  const repaired = newRelease((user) => ("mail" in user ? { email: user.mail, visits: 0 } : user));
+  const users = await node.kv.openKeyspace("users", repaired);
+  expect(await users.index("email").status()).toMatchObject({ ...READY, invalid: 0 });
+  expect(await users.index("email").count()).toBe(13);
+});
+
+it("indexes a field that upgrade derives from what a command has written", async () => {
+  const { kv } = await openNode();
+  const Account = defineModel({
+    initial: (_key: string) => ({ name: "", login: "" }),
+    upgrade: (account: { name: string }) => ({ ...account, login: account.name.toLowerCase() }),
+    commands: { rename: (account, name: string) => (account.name = name) },
+    indexes: { login: { fields: ["login"], unique: true } },
+  });
+  const accounts = await kv.openKeyspace("accounts", Account);
+  await accounts.at("a").rename("Ada");
+  await kv.transaction((tx) => tx.command(accounts, "b", { rename: "Bob" }));
+  expect((await accounts.index("login").get("bob"))?.key).toBe("b");
+  await expect(accounts.at("b").rename("ADA")).rejects.toMatchObject({ code: "UNIQUE_VIOLATION" });
+});
+
+it("converts what a transaction wrote under the former release", async () => {
+  const node = await openNode();
+  await node.kv.openKeyspace("users", New);
+  const old = await node.kv.openKeyspace("users", Old);
+  let runs = 0;
+  await node.kv.transaction(async (tx) => {
+    await tx.command(old, "ada", { address: "ada@" });
+    if (runs++ === 0) await node.kv.openKeyspace("users", New);
+  });
+  const users = await node.kv.openKeyspace("users", New);
+  expect([runs, (await users.index("email").get("ada@"))?.key]).toEqual([1, "ada"]);
+});
+
+it("reports the duplicates that a rollback has left, and keeps their keys writable", async () => {
+  const node = await openNode();
+  await fillOld(node, 10);
+  await node.kv.openKeyspace("users", New);
+  await (await node.kv.openKeyspace("users", Old)).at("eve").address("7@");
+  const warnings = warningsOf(node);
+
+  const users = await node.kv.openKeyspace("users", New);
+  const index = users.index("email");
+  expect(await index.status()).toMatchObject({ progress: 1, isReady: false });
+  await eventually("the record of the conversion", () => isVerified(node));
+  expect(warnings).toMatchObject([{ ...VIOLATION, duplicates: [["eve", 7]] }]);
+  expect(await index.status()).toMatchObject({ progress: 1, isReady: false });
+  await expect(index.get("7@")).rejects.toMatchObject({ code: "INDEX_NOT_READY" });
+  await expect(users.at("mallory").address("7@")).rejects.toMatchObject(VIOLATION);
+  expect([await users.at(7).visit(), await users.at("eve").visit()]).toEqual([1, 1]);
+
+  await users.at("eve").address("eve@");
+  await eventually("a ready index", async () => (await index.status()).isReady);
+  expect((await index.get("7@"))?.key).toBe(7);
+});
+
+it("converts and checks what an import brings", async () => {
+  const node = await openNode();
+  const users = await node.kv.openKeyspace("users", New);
+  const ports = lifecycleOf(node).adminPorts();
+  const load = async (key: string) => {
+    const rules = { create: false, mustBeStore: false };
+    const destination = findDestination(await new ClusterSource(ports).describe(), "users", rules);
+    const lines = Readable.from([
+      Buffer.from(linesOf([{ key, value: { mail: "x@", visits: 0 } }])),
+    ]);
+    const options = { overwrite: false, isDryRun: false, onProgress: () => undefined };
+    const source = new JsonLinesSource(lines, "input");
+    return importRecords(source, new ClusterTarget(ports), destination, options);
+  };
+  await load("ada");
+  // A repeated import finds the converted value equal.
+  await load("ada");
+  await expect(load("eve")).rejects.toMatchObject(VIOLATION);
+  expect((await users.index("email").get("x@"))?.key).toBe("ada");
+  expect(await users.at("eve").get()).toBeUndefined();
+});
+
+it("converts what a restore brings back, whoever has its terms now", async () => {
+  const [node, directory] = [await openNode(), join(scratchDirectory(), "backup")];
+  await fillOld(node, 50);
+  await node.fleet.admin.backup(directory);
+  const users = await node.kv.openKeyspace("users", New);
+  const index = users.index("email");
+  await node.fleet.admin.restore(directory);
+
+  for (const key of range(0, 50)) await users.at(key).address(`new ${key}@`);
+  for (const key of range(0, 50)) await users.at(key).address(`${49 - key}@`);
+  await users.at(0).address("other@");
+  await users.at("eve").address("49@");
+  await node.fleet.admin.restore(directory, { overwrite: true });
+  const { entries } = await index.list({ prefix: ["49@"] });
+  expect(entries.map(({ key }) => key)).toEqual(["eve", 49]);
+  expect(await index.status()).toMatchObject({ progress: 1, isReady: false });
+  await users.at("eve").remove();
+  await eventually("a ready index", async () => (await index.status()).isReady);
+  expect([await index.count(), (await index.get("7@"))?.key]).toEqual([50, 7]);
+});

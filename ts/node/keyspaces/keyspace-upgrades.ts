@@ -1,0 +1,215 @@
+/** Compares the `upgrade` functions that a keyspace's members run (docs/internals/conversions.md). */
+import { randomBytes } from "node:crypto";
+import { RaftKVError } from "../../base/errors.ts";
+import type { StoredIndex } from "../../base/indexes/definition.ts";
+import { HASH_END, isClientNode } from "../../base/limits.ts";
+import { shareable } from "../../base/redaction.ts";
+import type { SetKeyspaceOptions } from "../../cluster/directory/commands.ts";
+import { indexesOf } from "../../cluster/directory/indexes.ts";
+import {
+  DIRECTORY_NAME,
+  type DirectoryState,
+  type KeyspaceEntry,
+} from "../../cluster/directory/state.ts";
+import type { FleetGroup } from "../../cluster/placement/group.ts";
+import type { FleetState } from "../../cluster/placement/state.ts";
+import {
+  type MemberUpgrade,
+  memberUpgrades,
+  NO_UPGRADE,
+  nextMarker,
+  sharedUpgrade,
+} from "../../cluster/placement/upgrade-markers.ts";
+import type { ClusterUpgrades } from "../../shard/leader/shard-context.ts";
+import type { ModelUpgrade, ValuePerKey } from "../../shard/module/module.ts";
+import type { Core } from "../core/core.ts";
+import { commandDirectory } from "./directory-commands.ts";
+import { KeyPages, rangesOf } from "./key-pages.ts";
+import { UpgradeAudit } from "./upgrade-audit.ts";
+
+/** This process's keyspaces. */
+interface Registry {
+  readonly directory: DirectoryState | undefined;
+  find(name: string): { readonly module: ValuePerKey | undefined } | undefined;
+}
+
+/** Tells callers and leaders whether a rollout affects a keyspace's indexes. */
+export class KeyspaceUpgrades {
+  private readonly core: Core;
+  private readonly registry: Registry;
+  /** A keyspace's module name in the fleet. */
+  private readonly moduleOf: (keyspace: string) => string;
+  /** Every read of an index asks, so the members are examined once per state of the fleet. */
+  private readonly known = new WeakMap<FleetState["nodes"], Map<string, MemberUpgrade[]>>();
+  /** By keyspace and index number. They exist only during a rollout. */
+  private readonly audits = new Map<string, Map<number, UpgradeAudit>>();
+
+  constructor(core: Core, registry: Registry, moduleOf: (keyspace: string) => string) {
+    this.core = core;
+    this.registry = registry;
+    this.moduleOf = moduleOf;
+  }
+
+  /** What this member announces to the fleet when it binds a module. */
+  announcement(keyspace: string, { modelUpgrade }: ValuePerKey): string[] {
+    const { core } = this;
+    const module = this.moduleOf(keyspace);
+    // The member of a shared node announces the module that it runs.
+    if (isClientNode(core.nodeId)) return [module];
+    const modules = { current: [...core.modules], previous: core.previousModules };
+    const token = randomBytes(6).toString("hex");
+    const marker = nextMarker(modules, module, modelUpgrade?.id ?? NO_UPGRADE, token);
+    return marker === undefined ? [module] : [module, marker];
+  }
+
+  /** The members that have bound the keyspace, as far as this process knows. */
+  members(keyspace: string): readonly MemberUpgrade[] {
+    const { nodes } = this.core.fleet;
+    return this.known
+      .getOrInsertComputed(nodes, () => new Map())
+      .getOrInsertComputed(keyspace, () => memberUpgrades(nodes.values(), this.moduleOf(keyspace)));
+  }
+
+  /** The same as of now. */
+  async latestMembers(keyspace: string): Promise<readonly MemberUpgrade[]> {
+    return memberUpgrades(await this.core.latestNodes(), this.moduleOf(keyspace));
+  }
+
+  /** Whether any member's module has `upgrade`. */
+  hasAny(keyspace: string): boolean {
+    return sharedUpgrade(this.members(keyspace)) !== NO_UPGRADE;
+  }
+
+  /** Whether members run different ones, so that no value is converted. */
+  isRollingOut(keyspace: string): boolean {
+    return sharedUpgrade(this.members(keyspace)) === null;
+  }
+
+  /** Whether the directory's record of a completed conversion still holds for these members. */
+  isVerified(keyspace: KeyspaceEntry, members = this.members(keyspace.name)): boolean {
+    const { verified } = keyspace.settings;
+    if (verified?.version !== indexesOf(keyspace).version || members.length === 0) return false;
+    return members.every(({ marker }) => marker !== undefined && verified.markers.includes(marker));
+  }
+
+  /**
+   * The number of hashes whose leaders run another `upgrade` than this process, and have values whose
+   * terms this one changes. Returns at once unless there may be such leaders.
+   */
+  async uncoveredHashes(keyspace: KeyspaceEntry, index: StoredIndex): Promise<number> {
+    if (this.isRetired(keyspace, index)) return HASH_END;
+    const { name } = keyspace;
+    const own = this.upgradeOf(name);
+    if (own === undefined || this.members(name).every(({ id }) => id === own.id)) {
+      this.audits.delete(name);
+      return 0;
+    }
+    const audit = this.auditOf(keyspace, index, own);
+    const parts = await Promise.all(rangesOf(keyspace).map((it) => audit.uncoveredHashes(it)));
+    return parts.reduce((sum, hashes) => sum + hashes, 0);
+  }
+
+  /** The audit that a leader's reply needs, if that leader runs another `upgrade` than this process. */
+  auditFor(keyspace: KeyspaceEntry, index: StoredIndex, leader?: string): UpgradeAudit | null {
+    const own = this.upgradeOf(keyspace.name);
+    return own === undefined || own.id === leader ? null : this.auditOf(keyspace, index, own);
+  }
+
+  private auditOf(keyspace: KeyspaceEntry, index: StoredIndex, own: ModelUpgrade): UpgradeAudit {
+    const { core } = this;
+    const audits = this.audits.getOrInsertComputed(keyspace.name, () => new Map());
+    const known = audits.get(index.number);
+    if (known?.isFor(keyspace, own)) return known;
+    const pages = new KeyPages(core, ({ name, number }) => this.entry(name)?.number !== number);
+    const audit = new UpgradeAudit({ engine: core.engine, pages }, keyspace, index, own);
+    audits.set(index.number, audit);
+    return audit;
+  }
+
+  /** The `upgrade` by which this process judges indexes, if not by that of the leaders. */
+  private upgradeOf(keyspace: string): ModelUpgrade | undefined {
+    const { core, registry } = this;
+    const own = registry.find(keyspace)?.module?.modelUpgrade;
+    if (own === undefined || !isClientNode(core.nodeId) || core.sharedMember) return own;
+    // A client's bundler may have changed the text of the members' function.
+    const isKnown = this.members(keyspace).some(({ id }) => id === own.id);
+    return isKnown || !this.hasAny(keyspace) ? own : undefined;
+  }
+
+  /** Whether this process still declares an index whose terms a member's release removes or changes. */
+  isRetired({ name, settings }: KeyspaceEntry, index: StoredIndex): boolean {
+    const by = settings[`retired:${index.number}`];
+    if (by === undefined || !this.declares(name, index)) return false;
+    const own = this.registry.find(name)?.module?.modelUpgrade?.id;
+    return by !== own && this.members(name).some(({ id }) => id === by);
+  }
+
+  private declares(keyspace: string, { name }: StoredIndex): boolean {
+    return Object.hasOwn(this.registry.find(keyspace)?.module?.indexes ?? {}, name);
+  }
+
+  /** The error for an index that a rollout keeps from being ready. */
+  notConverted(entry: KeyspaceEntry, stored: StoredIndex): RaftKVError {
+    const [keyspace, index] = [entry.name, stored.name];
+    const releases = Map.groupBy(this.members(keyspace), ({ id }) => id);
+    const list = [...releases].map(
+      ([id, all]) => `${id} on ${all.map((it) => it.member).join(", ")}`,
+    );
+    const message =
+      `the index ${index} of keyspace ${keyspace} is not ready: a model's upgrade changes its fields, and this ` +
+      `process and the members do not all run the same upgrade (${list.join("; ")}). Finish the deployment or roll it back`;
+    const details = { keyspace, index, outcome: "not applied", action: "retry" } as const;
+    return shareable(new RaftKVError("INDEX_NOT_READY", message, details));
+  }
+
+  /** The view of a keyspace's shards on this member. */
+  forShards(name: string): ClusterUpgrades {
+    const holds = (id: string, members: readonly MemberUpgrade[]) => {
+      const keyspace = this.entry(name);
+      return sharedUpgrade(members) === id && !!keyspace && this.isVerified(keyspace, members);
+    };
+    const seemsVerified = (id: string) => holds(id, this.members(name));
+    return {
+      seemsVerified,
+      isVerified: async (id) =>
+        seemsVerified(id) && holds(id, await this.latestMembers(name).catch(() => [])),
+      mayConvert: async (id) =>
+        sharedUpgrade(this.members(name)) === id &&
+        (!seemsVerified(id) || this.set(name, { verified: null })),
+      affects: (id, number) => {
+        const [keyspace, index] = this.indexOf(name, number) ?? [];
+        if (!keyspace || !index || this.declares(name, index)) return;
+        if (keyspace.settings[`retired:${number}`] !== id)
+          void this.set(name, { [`retired:${number}`]: id });
+      },
+      coversOtherReleases: async (number) => {
+        const [keyspace, index] = this.indexOf(name, number) ?? [];
+        if (!keyspace || !index) return false;
+        return this.uncoveredHashes(keyspace, index).then(
+          (hashes) => hashes === 0,
+          () => false,
+        );
+      },
+    };
+  }
+
+  private indexOf(name: string, number: number): [KeyspaceEntry, StoredIndex] | undefined {
+    const keyspace = this.entry(name);
+    const index = keyspace && indexesOf(keyspace).indexes.find((it) => it.number === number);
+    return keyspace && index && [keyspace, index];
+  }
+
+  /** Returns whether it succeeded. */
+  private set(name: string, options: SetKeyspaceOptions["options"]): Promise<boolean> {
+    const { id } = this.core.group(DIRECTORY_NAME) as FleetGroup;
+    const command = { type: "setKeyspaceOptions", name, options } as const;
+    return commandDirectory(this.core, id, command).then(
+      () => true,
+      () => false,
+    );
+  }
+
+  private entry(name: string): KeyspaceEntry | undefined {
+    return this.registry.directory?.keyspaces.get(name);
+  }
+}
