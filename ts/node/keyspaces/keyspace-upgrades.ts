@@ -2,7 +2,7 @@
 import { randomBytes } from "node:crypto";
 import { RaftKVError } from "../../base/errors.ts";
 import type { StoredIndex } from "../../base/indexes/definition.ts";
-import { HASH_END, isClientNode } from "../../base/limits.ts";
+import { isClientNode } from "../../base/limits.ts";
 import { shareable } from "../../base/redaction.ts";
 import type { SetKeyspaceOptions } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
@@ -22,6 +22,7 @@ import {
 } from "../../cluster/placement/upgrade-markers.ts";
 import type { ClusterUpgrades } from "../../shard/leader/shard-context.ts";
 import type { ModelUpgrade, ValuePerKey } from "../../shard/module/module.ts";
+import type { UpgradeStamp } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { commandDirectory } from "./directory-commands.ts";
 import { KeyPages, rangesOf } from "./key-pages.ts";
@@ -97,7 +98,6 @@ export class KeyspaceUpgrades {
    * terms this one changes. Returns at once unless there may be such leaders.
    */
   async uncoveredHashes(keyspace: KeyspaceEntry, index: StoredIndex): Promise<number> {
-    if (this.isRetired(keyspace, index)) return HASH_END;
     const { name } = keyspace;
     const own = this.upgradeOf(name);
     if (own === undefined || this.members(name).every(({ id }) => id === own.id)) {
@@ -136,12 +136,10 @@ export class KeyspaceUpgrades {
     return isKnown || !this.hasAny(keyspace) ? own : undefined;
   }
 
-  /** Whether this process still declares an index whose terms a member's release removes or changes. */
-  isRetired({ name, settings }: KeyspaceEntry, index: StoredIndex): boolean {
-    const by = settings[`retired:${index.number}`];
-    if (by === undefined || !this.declares(name, index)) return false;
-    const own = this.registry.find(name)?.module?.modelUpgrade?.id;
-    return by !== own && this.members(name).some(({ id }) => id === by);
+  /** Whether this process still relies on an index that a leader's release has retired. */
+  isLeftBehind({ name }: KeyspaceEntry, index: StoredIndex, leader: UpgradeStamp): boolean {
+    if (!leader.isRetired || !this.declares(name, index)) return false;
+    return leader.upgrade !== this.registry.find(name)?.module?.modelUpgrade?.id;
   }
 
   private declares(keyspace: string, { name }: StoredIndex): boolean {
@@ -169,6 +167,11 @@ export class KeyspaceUpgrades {
       return sharedUpgrade(members) === id && !!keyspace && this.isVerified(keyspace, members);
     };
     const seemsVerified = (id: string) => holds(id, this.members(name));
+    /** The keyspace, if it has an index that this member's module does not declare. */
+    const dropping = (number: number) => {
+      const [keyspace, index] = this.indexOf(name, number) ?? [];
+      return index && !this.declares(name, index) ? keyspace : undefined;
+    };
     return {
       seemsVerified,
       isVerified: async (id) =>
@@ -177,10 +180,13 @@ export class KeyspaceUpgrades {
         sharedUpgrade(this.members(name)) === id &&
         (!seemsVerified(id) || this.set(name, { verified: null })),
       affects: (id, number) => {
-        const [keyspace, index] = this.indexOf(name, number) ?? [];
-        if (!keyspace || !index || this.declares(name, index)) return;
-        if (keyspace.settings[`retired:${number}`] !== id)
+        const keyspace = dropping(number);
+        if (keyspace !== undefined && keyspace.settings[`retired:${number}`] !== id)
           void this.set(name, { [`retired:${number}`]: id });
+      },
+      hasRetired: (id, number, isAffected) => {
+        const keyspace = dropping(number);
+        return !!keyspace && (isAffected || keyspace.settings[`retired:${number}`] === id);
       },
       coversOtherReleases: async (number) => {
         const [keyspace, index] = this.indexOf(name, number) ?? [];

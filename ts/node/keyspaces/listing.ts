@@ -294,7 +294,10 @@ export class Listing {
     const isWaiting =
       replies.some((it) => it.needsConversion) && upgrades.isRollingOut(keyspace.name);
     const isAudited = index !== undefined && (indexed === HASH_END || isWaiting);
-    const uncovered = isAudited ? await upgrades.uncoveredHashes(keyspace, index) : 0;
+    let uncovered = 0;
+    if (index && replies.some((it) => upgrades.isLeftBehind(keyspace, index, it)))
+      uncovered = HASH_END;
+    else if (isAudited) uncovered = await upgrades.uncoveredHashes(keyspace, index);
     return {
       progress: Math.max(0, indexed - uncovered) / HASH_END,
       isBlocked: isWaiting || uncovered > 0,
@@ -332,12 +335,13 @@ export class Listing {
   async isCovered(
     keyspace: KeyspaceEntry,
     index: StoredIndex | undefined,
-    { start, end, upgrade }: HashRange & UpgradeStamp,
+    reply: HashRange & UpgradeStamp,
     call: CallSettings,
   ): Promise<boolean> {
     const { upgrades } = this.directory;
     if (index === undefined) return true;
-    if (upgrades.isRetired(keyspace, index)) throw upgrades.notConverted(keyspace, index);
+    const { start, end, upgrade } = reply;
+    if (upgrades.isLeftBehind(keyspace, index, reply)) throw upgrades.notConverted(keyspace, index);
     const audit = upgrades.auditFor(keyspace, index, upgrade);
     if (audit === null) return true;
     const auditing = audit.uncoveredHashes({ start, end });

@@ -9,6 +9,7 @@ import type { MaybePromise } from "../../replica/addon/pages.ts";
 import { readStored } from "../module/alarms.ts";
 import type { ModelUpgrade } from "../module/module.ts";
 import { TermConverter, UNCONVERTIBLE } from "../module/term-converter.ts";
+import type { UpgradeStamp } from "../protocol/requests.ts";
 import type { HashRange } from "../protocol/status.ts";
 import type { ClusterUpgrades } from "./shard-context.ts";
 import type { KeyRewriter } from "./write/key-rewriter.ts";
@@ -80,9 +81,13 @@ export class IndexCoverage {
     this.context = context;
   }
 
-  /** Identifies the module's `upgrade`, if it has one. */
-  get upgradeId(): string | undefined {
-    return this.upgrade?.id;
+  /** What replies about an index say of the module's `upgrade`, or `null` if it has none. */
+  stamp(index: number): UpgradeStamp | null {
+    if (this.upgrade === undefined) return null;
+    const { id } = this.upgrade;
+    const isAffected = this.progress.get(index)?.isAffected === true;
+    const isRetired = this.context.cluster.hasRetired(id, index, isAffected);
+    return isRetired ? { upgrade: id, isRetired } : { upgrade: id };
   }
 
   /** The hash below which an index's entries are those of the upgraded values. */

@@ -79,6 +79,7 @@ const NO_UPGRADES: ClusterUpgrades = {
   isVerified: async () => false,
   seemsVerified: () => false,
   affects: () => undefined,
+  hasRetired: () => false,
   coversOtherReleases: async () => true,
 };
 

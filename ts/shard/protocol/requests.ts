@@ -286,6 +286,8 @@ export interface KeySelection extends HashRange, KeyBounds {
 export interface UpgradeStamp {
   /** Identifies the `upgrade` whose results the index covers, if the replica's module has one. */
   readonly upgrade?: string;
+  /** That `upgrade` changes the index's terms, and the module does not declare the index. */
+  readonly isRetired?: true;
 }
 
 /** Counts the first keys of a selection. The shard must own `start`. */

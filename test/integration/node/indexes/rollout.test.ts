@@ -136,7 +136,11 @@ it("refuses a client's index that the members' release has emptied", async () =>
   const mail = (await client.kv.openKeyspace("served", lagging)).index("mail");
   expect(await mail.count()).toBe(20);
   for (const node of cluster.nodes) await deploy(node, "served", New);
-  await eventually("a refusal", async () => !(await mail.status()).isReady);
+  expect(await mail.status()).toMatchObject({ isReady: false });
+  await lead("served", a);
+  await expect(mail.count()).rejects.toMatchObject({ ...NOT_READY, index: "mail" });
+  // This leader has never seen a value with the field.
+  await lead("served", b);
   await expect(mail.count()).rejects.toMatchObject({ ...NOT_READY, index: "mail" });
 });
 

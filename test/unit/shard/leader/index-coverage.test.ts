@@ -34,6 +34,7 @@ async function leader(isVerified: boolean) {
       isVerified: async () => isVerified,
       seemsVerified: () => isVerified,
       affects: () => undefined,
+      hasRetired: () => false,
       coversOtherReleases: async () => true,
     },
     rewriter: { rewrite: () => expect.unreachable() },

@@ -54,7 +54,7 @@ export interface ListedShard {
   };
   /** See `IndexCoverage`. */
   readonly coverage: {
-    readonly upgradeId: string | undefined;
+    stamp(index: number): UpgradeStamp | null;
     coveredBelow(index: number): number;
     needsConversion(index: number): boolean;
   };
@@ -115,33 +115,28 @@ export function readIndexed(shard: ListedShard, index: number | undefined): Inde
   const version = shard.indexBuilder.loggedVersion;
   if (below === null) return { ...reply, version, isDropped: true };
   const { coverage } = shard;
-  if (coverage.upgradeId === undefined) return { ...reply, version };
+  const stamp = coverage.stamp(index);
+  if (stamp === null) return { ...reply, version };
   return {
     ...reply,
     below: Math.min(below, coverage.coveredBelow(index)),
     version,
-    upgrade: coverage.upgradeId,
+    ...stamp,
     ...(coverage.needsConversion(index) && { needsConversion: true }),
   };
 }
 
 /**
- * The part of a selection that a declared index covers, or `null` if it is incomplete. The engine may
- * own a range already that the leader has yet to examine.
+ * The end of the hashes for which a read may be answered, and what its reply adds, or `null` while a
+ * declared index does not cover the shard. The engine may own a range that the leader has yet to examine.
  */
-export function coveredPart<Read extends KeySelection>(
-  shard: ListedShard,
-  read: Read,
-): Read | null {
-  if (read.index === undefined || shard.coverage.upgradeId === undefined) return read;
-  if (shard.coverage.coveredBelow(read.index) < HASH_END) return null;
-  return { ...read, end: Math.min(read.end, shard.range.end) };
-}
-
-/** Names the `upgrade` for a reply about an index. Take it before the read, which may outlast it. */
-export function stampOf({ coverage }: ListedShard, index: number | undefined): UpgradeStamp | null {
-  const { upgradeId } = coverage;
-  return index === undefined || upgradeId === undefined ? null : { upgrade: upgradeId };
+export function coveredPart(
+  { coverage, range }: ListedShard,
+  { index, end }: KeySelection,
+): { readonly end: number; readonly stamp: UpgradeStamp | null } | null {
+  const stamp = index === undefined ? null : coverage.stamp(index);
+  if (index === undefined || stamp === null) return { end, stamp };
+  return coverage.coveredBelow(index) < HASH_END ? null : { end: Math.min(end, range.end), stamp };
 }
 
 /** The reply if the engine has no page: the index is incomplete, or the range has just moved. */
@@ -163,9 +158,10 @@ export function readList(
 ): MaybePromise<ListReply | IndexedReply | Refusal> {
   const covered = coveredPart(shard, read);
   if (covered === null) return withoutPage(shard, read.index);
-  const { start, end, reverse, limit, index } = covered;
+  const { start, reverse, limit, index } = read;
+  const { end, stamp } = covered;
   const [lower, upper] = [Buffer.from(read.lower, "latin1"), Buffer.from(read.upper, "latin1")];
-  const [{ group }, stamp] = [shard, stampOf(shard, index)];
+  const { group } = shard;
   const reading = shard.scanAt(now, waits, (time) =>
     engine.listShard(group, start, end, lower, upper, reverse, limit, time, waits, index),
   );

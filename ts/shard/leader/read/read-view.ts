@@ -82,12 +82,14 @@ export class ReadView implements ListedShard {
     this.module = source.module;
     this.blocked = source.mayBeBlocked;
     const { coverage, indexBuilder } = source;
-    const covered = new Map(
-      indexBuilder.declared.indexes.map(({ number }) => [number, coverage.coveredBelow(number)]),
-    );
+    const numbers = indexBuilder.declared.indexes.map(({ number }) => number);
+    const below = new Map(numbers.map((index) => [index, coverage.coveredBelow(index)]));
+    const stamps = new Map(numbers.map((index) => [index, coverage.stamp(index)]));
+    // This node's directory may have lacked an index that the shard had.
+    const otherwise = coverage.stamp(0);
     this.coverage = {
-      upgradeId: coverage.upgradeId,
-      coveredBelow: (index) => covered.get(index) ?? 0,
+      stamp: (index) => stamps.get(index) ?? otherwise,
+      coveredBelow: (index) => below.get(index) ?? 0,
       needsConversion: () => false,
     };
   }

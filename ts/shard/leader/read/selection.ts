@@ -13,7 +13,7 @@ import {
   type SelectedReply,
 } from "../../protocol/requests.ts";
 import { isRange } from "../../protocol/status.ts";
-import { ABSENT, coveredPart, type ListedShard, stampOf, withoutPage } from "./listing.ts";
+import { ABSENT, coveredPart, type ListedShard, withoutPage } from "./listing.ts";
 
 /** Bounds the time that one read spends on the event loop. */
 const COUNTED_KEYS_MAX = 16_384;
@@ -111,10 +111,10 @@ export function readCount(
 ): MaybePromise<SelectedReply | IndexedReply | Refusal> {
   const covered = coveredPart(shard, read);
   if (covered === null) return withoutPage(shard, read.index);
-  const stamp = stampOf(shard, read.index);
+  const { end, stamp } = covered;
   const limit = Math.min(read.limit, COUNTED_KEYS_MAX);
   const reading = shard.scanAt(now, waits, (countAt) =>
-    selectKeys(engine, shard.group, covered, { limit, countAt, waits }),
+    selectKeys(engine, shard.group, { ...read, end }, { limit, countAt, waits }),
   );
   return andThen(reading, (found) => {
     if (found instanceof Refusal) return found;
