@@ -405,7 +405,7 @@ function asValueDefinition(
         modelUpgrade: {
           id: upgradeIdOf(upgrade, settings.version),
           run: current,
-          isValid: () => true,
+          check: (value) => check?.check(value, "new value"),
         } satisfies ModelUpgrade,
       }),
     },

@@ -72,8 +72,8 @@ export interface ModelUpgrade {
   readonly id: string;
   /** Returns a stored value as the model's functions receive it. May throw. */
   run(stored: unknown): unknown;
-  /** Whether a result may be stored. */
-  isValid(value: unknown): boolean;
+  /** Throws if a result fails the model's schema. */
+  check(value: unknown): void;
 }
 
 /** The return value of a query: the caller's result and the query's load. */

@@ -35,7 +35,8 @@ export class TermConverter {
       // Otherwise every new leader would convert the value once more.
       const again = upgrade.run(value);
       if (again !== value && this.differing(value, again).length > 0) return UNCONVERTIBLE;
-      return upgrade.isValid(value) ? { value, indexes } : UNCONVERTIBLE;
+      upgrade.check(value);
+      return { value, indexes };
     } catch {
       return UNCONVERTIBLE;
     }

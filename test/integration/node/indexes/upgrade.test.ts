@@ -2,6 +2,7 @@
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { expect, it, vi } from "vitest";
+import { z } from "zod";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../../ts/admin/backup/target.ts";
 import { findDestination } from "../../../../ts/admin/import-export/destination.ts";
@@ -13,7 +14,17 @@ import { range } from "../listing/support.ts";
 import { lifecycleOf } from "../support/internals.ts";
 import { openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
-import { changesOf, fillOld, isVerified, New, newRelease, Old, renamed } from "./releases.ts";
+import {
+  changesOf,
+  fillOld,
+  isVerified,
+  New,
+  newRelease,
+  Old,
+  type OldUser,
+  renamed,
+  type User,
+} from "./releases.ts";
 
 const VIOLATION = { code: "UNIQUE_VIOLATION", index: "email" };
 const READY = { progress: 1, isReady: true };
@@ -117,6 +128,21 @@ it("leaves and reports the values that upgrade cannot convert", async () => {
   const users = await node.kv.openKeyspace("users", repaired);
   expect(await users.index("email").status()).toMatchObject({ ...READY, invalid: 0 });
   expect(await users.index("email").count()).toBe(13);
+});
+
+it("stores no converted value that fails the schema", async () => {
+  const node = await openNode();
+  await (await fillOld(node, 3)).at("bad").address("no address");
+  const Checked = defineModel({
+    schema: z.object({ email: z.string().includes("@") }),
+    initial: (_key: string) => ({ email: "@" }),
+    upgrade: (user: OldUser | User) => renamed(user) as { email: string },
+    commands: {},
+    indexes: { email: ["email"] },
+  });
+  const index = (await node.kv.openKeyspace("users", Checked)).index("email");
+  expect(await index.status()).toMatchObject({ ...READY, invalidKeys: ["bad"] });
+  expect(await index.count()).toBe(3);
 });
 
 it("indexes a field that upgrade derives from what a command has written", async () => {

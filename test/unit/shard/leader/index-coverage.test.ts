@@ -44,7 +44,7 @@ async function leader(isVerified: boolean) {
     failed: (error) => expect.unreachable(String(error)),
   });
   const run = (user: unknown) => ({ email: (user as { mail?: string }).mail, ...(user as object) });
-  coverage.configure({ id: "a", run, isValid: () => true }, [EMAIL, CITY]);
+  coverage.configure({ id: "a", run, check: () => undefined }, [EMAIL, CITY]);
   coverage.reset(true);
   onTestFinished(() => coverage.reset(false));
   const covered = () => [EMAIL, CITY].map(({ number }) => coverage.coveredBelow(number));
