@@ -119,6 +119,7 @@ export type {
   NoResults,
   Transaction,
   TransactionKeyspace,
+  TransactionMethods,
   WithResult,
 } from "./api/transactions.ts";
 export type { DelayCloseOptions } from "./close-delays.ts";

@@ -13,7 +13,11 @@ import type { NodeOrClient } from "./keyspace-resolver.ts";
 
 type Kind = "command" | "query";
 
-type CallTarget = Pick<Keyspace<unknown, unknown, unknown, unknown, unknown>, Kind>;
+/** Where the methods of a key send their calls. */
+interface CallTarget extends Pick<Keyspace<unknown, unknown, unknown, unknown, unknown>, Kind> {
+  /** Where options belong instead, if these calls take none. */
+  readonly optionsRemedy?: string;
+}
 
 const AT = {
   usage: "keyspace.at(key)",
@@ -36,7 +40,7 @@ export class NamedKeyspace extends Keyspace<unknown, unknown, unknown, unknown, 
     return this.methodsOf(this, key, surplus);
   }
 
-  /** Like `at`, with methods that call another handle to this keyspace. */
+  /** Like `at`, with methods that call a snapshot or a transaction. */
   methodsOf(target: CallTarget, key: unknown, surplus: readonly unknown[]): object {
     if (surplus.length > 0) checkArguments([key, ...surplus], AT);
     return new this.Methods(target, typeof key === "object" ? ownKey(key) : key);
@@ -54,11 +58,11 @@ function ownKey(key: unknown): unknown {
 
 /** The functions of one key. Its own members are private, so that a function can have any name. */
 class KeyMethods {
-  readonly #keyspace: CallTarget;
+  readonly #target: CallTarget;
   readonly #key: unknown;
 
-  constructor(keyspace: CallTarget, key: unknown) {
-    this.#keyspace = keyspace;
+  constructor(target: CallTarget, key: unknown) {
+    this.#target = target;
     this.#key = key;
   }
 
@@ -72,14 +76,17 @@ class KeyMethods {
       const use = module.argumentUse(name);
       define(name, function () {
         return (arg?: unknown, options?: CommandOptions, ...surplus: unknown[]) => {
+          const target = this.#target;
           if (surplus.length > 0 && surplus.some((it) => it !== undefined))
-            return refuseSurplus(name);
+            return refuseSurplus(name, target);
+          if (options !== undefined && target.optionsRemedy !== undefined)
+            return refuseSurplus(name, target);
           if (use !== "used" && arg !== undefined && isIgnored(arg, use))
-            return refuseIgnored(name);
+            return refuseIgnored(name, target);
           const call = arg === undefined ? name : { [name]: arg };
           return kind === "command"
-            ? this.#keyspace.command(this.#key, call, options)
-            : this.#keyspace.query(this.#key, call, options);
+            ? target.command(this.#key, call, options)
+            : target.query(this.#key, call, options);
         };
       });
     };
@@ -94,9 +101,10 @@ class KeyMethods {
   }
 }
 
-function refuseSurplus(name: string): Promise<never> {
-  const message = `at(key).${name}(argument, options) takes no further arguments. Pass several values as one object or array.`;
-  return refuse(optionError(message));
+function refuseSurplus(name: string, { optionsRemedy }: CallTarget): Promise<never> {
+  const parameters = optionsRemedy === undefined ? "argument, options" : "argument";
+  const message = `at(key).${name}(${parameters}) takes no further arguments. Pass several values as one object or array. ${optionsRemedy ?? ""}`;
+  return refuse(optionError(message.trimEnd()));
 }
 
 /** An unused parameter may be there for hooks, which see the argument. */
@@ -111,8 +119,9 @@ function isIgnored(arg: unknown, use: ParameterUse): boolean {
   }
 }
 
-function refuseIgnored(name: string): Promise<never> {
-  const message = `The function ${name} does not use an argument, so this one would be ignored. Options come second: at(key).${name}(undefined, options).`;
+function refuseIgnored(name: string, { optionsRemedy }: CallTarget): Promise<never> {
+  const remedy = optionsRemedy ?? `Options come second: at(key).${name}(undefined, options).`;
+  const message = `The function ${name} does not use an argument, so this one would be ignored. ${remedy}`;
   return refuse(optionError(message));
 }
 

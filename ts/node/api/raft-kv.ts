@@ -469,8 +469,8 @@ export class RaftKVFunctions {
    * @example
    * ```ts
    * await RaftKV.transaction(async (tx) => {
-   *   const stock = await tx.query(counters, "stock", "total");
-   *   if (stock) await tx.command(counters, "stock", { add: -1 });
+   *   const stock = tx.at(counters, "stock");
+   *   if (await stock.total()) await stock.add(-1);
    * });
    * ```
    */

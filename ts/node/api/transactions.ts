@@ -21,10 +21,14 @@ import {
   resolveTransactionOptions,
   type TransactionOptions,
 } from "../../config/options/call-options.ts";
-import type { ResultOf } from "../models/define-value.ts";
+import type { MethodsOf, ResultOf } from "../models/define-value.ts";
 import { COMMAND_TRACES } from "../traces.ts";
 import { Keyspace } from "./keyspace.ts";
 import type { NodeOrClient } from "./keyspace-resolver.ts";
+import type { Carried } from "./keyspace-types.ts";
+import { NamedKeyspace } from "./named-keyspace.ts";
+
+const OPTIONS_REMEDY = "Pass options such as an id to transaction().";
 
 /** A keyspace in a transaction: its handle, or its name for untyped calls. */
 export type TransactionKeyspace =
@@ -44,6 +48,14 @@ export type CallResult<Space, Kind extends "command" | "query", Arg> = Space ext
     ? ResultOf<Named, Arg>
     : CallTypes<Space>[`${Kind}Result`]
   : CallTypes<Space>[`${Kind}Result`];
+
+/** The functions of one key in a transaction. Unlike those of `keyspace.at`, they take no options. */
+export type TransactionMethods<Space> = MethodsOf<
+  Carried<Space, "~functions", "command", never>,
+  never,
+  never
+> &
+  MethodsOf<Carried<Space, "~functions", "query", never>, undefined, never>;
 
 /**
  * The results of an operation that has just been started. A variable of its type also accepts the
@@ -238,6 +250,32 @@ export class Transaction {
   }
 
   /**
+   * Returns the commands and queries of one key as methods, which work like `command` and `query`.
+   * It makes no call itself.
+   *
+   * @param keyspace - The handle to a keyspace of `defineModel` or `defineValue`.
+   * @param key - The key, which need not exist.
+   * @returns Methods that take the function's argument.
+   * @throws `INVALID_ARGUMENT`, synchronously, for a keyspace's name or another kind of module.
+   * @example
+   * ```ts
+   * await RaftKV.transaction((tx) => tx.at(counters, "sales").add(1));
+   * ```
+   */
+  at<Space extends Exclude<TransactionKeyspace, string> & Record<"at", unknown>>(
+    keyspace: Space,
+    key: CallTypes<Space>["key"],
+  ): TransactionMethods<Space> {
+    if (!(keyspace instanceof NamedKeyspace)) throw withoutMethods(keyspace);
+    const target = {
+      command: (own: unknown, arg: unknown) => this.call(keyspace, own, true, arg),
+      query: (own: unknown, arg: unknown) => this.call(keyspace, own, false, arg),
+      optionsRemedy: OPTIONS_REMEDY,
+    };
+    return keyspace.methodsOf(target, key, []) as TransactionMethods<Space>;
+  }
+
+  /**
    * Runs a command whose change takes effect when the transaction commits.
    *
    * @param keyspace - The keyspace's handle or name.
@@ -310,12 +348,26 @@ guardArguments(
   Transaction,
   "tx",
   {
+    at: {
+      takes: "keyspace, key",
+      remedy: "Pass the parts of a key as one array.",
+      isStrict: true,
+      fails: throws,
+    },
     command: "keyspace, key, argument",
     defer: { takes: "keyspace, key, argument", fails: throws },
     query: "keyspace, key, argument",
   },
-  { remedy: "Pass options such as an id to transaction()." },
+  { remedy: OPTIONS_REMEDY },
 );
+
+function withoutMethods(keyspace: unknown): RaftKVError {
+  const message =
+    keyspace instanceof Keyspace
+      ? `tx.at needs a module from defineModel or defineValue, and keyspace ${keyspace.name} has another. Use tx.command and tx.query`
+      : `tx.at starts with a keyspace from openKeyspace, not ${describeInput(keyspace)}. Use tx.command and tx.query for a keyspace's name, and store.in(tx) for a store`;
+  return new RaftKVError("INVALID_ARGUMENT", message);
+}
 
 /** A call on a keyspace that must be looked up first. */
 interface LateCall {
