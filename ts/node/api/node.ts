@@ -33,9 +33,9 @@ export interface RaftKVNode extends AsyncDisposable {
 
 /** Implements `RaftKVNode` and `RaftKVClient`. */
 export class Node implements RaftKVNode {
-  readonly fleet: RaftFleetFunctions;
-  readonly kv: RaftKVFunctions;
-  private readonly endpoint: NodeOrClient;
+  fleet: RaftFleetFunctions;
+  kv: RaftKVFunctions;
+  protected endpoint: NodeOrClient;
 
   constructor(endpoint: NodeOrClient) {
     this.endpoint = endpoint;

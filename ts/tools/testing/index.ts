@@ -1,6 +1,6 @@
 /** `raft-kv/testing`: tools for testing applications, independent of any test runner. */
-export { createTestCluster, type TestCluster } from "./cluster/cluster.ts";
-export type { TestNode } from "./cluster/node.ts";
+export { type AppOf, createTestCluster, type TestCluster } from "./cluster/cluster.ts";
+export type { NodeWith, Release, TestNode } from "./cluster/node.ts";
 export type { TestClusterOptions } from "./cluster/options.ts";
 export type { Look } from "./cluster/waiting.ts";
 export { assertValuePerKey, checkValuePerKey } from "./module/check.ts";

@@ -5,11 +5,17 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { MovedShard, ShardInformation } from "../../../admin/types.ts";
 import { RaftKVError } from "../../../base/errors.ts";
-import { checkArguments } from "../../../base/validation.ts";
+import { checkArguments, describeInput, noSuchName } from "../../../base/validation.ts";
 import { CLEANUP, guardArguments, throws } from "../../../calls/argument-guards.ts";
 import { checkZone } from "../../../config/options/checks.ts";
 import { TestClock } from "./clock.ts";
-import { ClusterNode, type TestNode, unknownNodeError } from "./node.ts";
+import {
+  ClusterNode,
+  type NodeWith,
+  type Release,
+  type TestNode,
+  unknownNodeError,
+} from "./node.ts";
 import { type ClusterSettings, resolveClusterOptions, type TestClusterOptions } from "./options.ts";
 import { Partitions } from "./partitions.ts";
 import { freeAddresses } from "./ports.ts";
@@ -20,24 +26,30 @@ const PORT_ATTEMPTS = 4;
 /** The number of initial nodes that act as seeds. */
 const SEEDS_MAX = 3;
 
+/** The `app` of a node that runs the named release. */
+export type AppOf<Node extends TestNode, Name> = (Node & { readonly release: Name })["app"];
+
 /** Real nodes in this process, with loopback sockets and logs in temporary directories. */
-export class TestCluster implements AsyncDisposable {
+export class TestCluster<out Node extends TestNode = TestNode> implements AsyncDisposable {
   private readonly members: ClusterNode[] = [];
   private readonly settings: ClusterSettings;
   private readonly folder: string;
   private readonly partitions = new Partitions();
   private readonly clock = new TestClock();
+  /** The release that an added node runs. */
+  private release: string;
   private closing: Promise<void> | undefined;
 
   /** @internal Created by `createTestCluster`. */
   constructor(settings: ClusterSettings, folder: string) {
     this.settings = settings;
     this.folder = folder;
+    this.release = settings.releases.keys().next().value as string;
   }
 
   /** All nodes in creation order, running or not. */
-  get nodes(): readonly TestNode[] {
-    return this.members;
+  get nodes(): readonly Node[] {
+    return this.members as readonly TestNode[] as readonly Node[];
   }
 
   /** The current value of `context.now`, in Unix milliseconds. */
@@ -59,11 +71,10 @@ export class TestCluster implements AsyncDisposable {
 
   /** @internal Starts the initial nodes concurrently. */
   async open(): Promise<void> {
-    const { nodes, start } = this.settings;
-    const addresses = await freeAddresses(nodes);
+    const addresses = await freeAddresses(this.settings.nodes);
     for (const address of addresses) this.add(address, addresses.slice(0, SEEDS_MAX));
     await Promise.all(this.members.map((node) => node.start()));
-    await Promise.all(this.members.map(async (node) => start(node)));
+    await Promise.all(this.members.map((node) => this.startApp(node)));
   }
 
   /**
@@ -91,20 +102,67 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /**
-   * Adds and starts a node.
+   * Restarts a node with a release, as `restart` does, but like a new process: the node gets a new
+   * `kv` and `fleet`, and its former handles stay closed. If the startup code throws, the node stops.
+   *
+   * @param node - One of `nodes`.
+   * @param release - A name in the `releases` option.
+   * @returns The node's new `app`.
+   * @throws `INVALID_ARGUMENT` for an unknown node or release, and the errors of the startup code.
+   */
+  async deploy<Name extends Node["release"]>(
+    node: TestNode,
+    release: Name,
+  ): Promise<AppOf<Node, Name>> {
+    const own = this.checkNode(node);
+    this.checkRelease(release);
+    await own.close();
+    own.install(release);
+    try {
+      await this.launch(own);
+    } catch (error) {
+      await own.close();
+      throw error;
+    }
+    return own.app as AppOf<Node, Name>;
+  }
+
+  /**
+   * Performs a rolling deployment, or a rollback. It deploys the release to all stopped nodes, and
+   * then to one node at a time that runs another, and waits for `settled` after each step.
+   *
+   * @param release - A name in the `releases` option.
+   * @returns The `app` of each of `nodes`.
+   * @throws As `deploy` and `settled`. The remaining nodes then keep their release.
+   */
+  async rollOut<Name extends Node["release"]>(release: Name): Promise<AppOf<Node, Name>[]> {
+    this.checkOpen();
+    this.release = this.checkRelease(release);
+    const stopped = this.members.filter((node) => !node.running);
+    await Promise.all(stopped.map((node) => this.deploy(node, release)));
+    await this.settled();
+    for (const node of this.members.filter((it) => it.release !== release)) {
+      await this.deploy(node, release);
+      await this.settled();
+    }
+    return this.members.map((node) => node.app as AppOf<Node, Name>);
+  }
+
+  /**
+   * Adds and starts a node, with the release of the last `rollOut` or else the first one.
    *
    * @param zone - Its zone. Default: the next one according to the `zones` option.
    * @returns The running node.
    * @throws `INVALID_ZONE` if the zone is invalid.
    */
-  async addNode(zone?: string): Promise<TestNode> {
+  async addNode(zone?: string): Promise<Node> {
     this.checkOpen();
     if (zone != null) checkZone(zone);
     const [address] = (await freeAddresses(1)) as [string];
     const seeds = this.members.map((member) => member.address);
     const node = this.add(address, seeds, zone);
     await this.launch(node);
-    return node;
+    return node as TestNode as Node;
   }
 
   /**
@@ -190,12 +248,13 @@ export class TestCluster implements AsyncDisposable {
    * @returns The leader.
    * @throws `TIMEOUT` after the cluster's `timeout`.
    */
-  async leaderOf(group: string, seenBy?: TestNode): Promise<TestNode> {
+  async leaderOf(group: string, seenBy?: TestNode): Promise<Node> {
     const asked = seenBy === undefined ? undefined : this.checkNode(seenBy);
     return this.until(`a leader of ${group}`, async () => {
       const by = asked ?? this.bestConnectedNode();
       const name = await by.fleet.whereisLeader(group);
-      return this.reachableFrom(by).find((node) => node.name === name);
+      const reachable: readonly TestNode[] = this.reachableFrom(by);
+      return this.nodes.find((node) => node.name === name && reachable.includes(node));
     });
   }
 
@@ -263,7 +322,8 @@ export class TestCluster implements AsyncDisposable {
     // Unset addresses would come from the environment and collide between the nodes.
     const admin = options.admin ?? (process.env.RAFT_KV_ADMIN_LISTEN ? { port: 0 } : undefined);
     const own = { ...options, admin, dataDir, listen, advertise: listen, seeds, shared: false };
-    const node = new ClusterNode(index, zone ?? (defaultZone as string), own, this.clock);
+    const { clock, release } = this;
+    const node = new ClusterNode(index, zone ?? (defaultZone as string), own, clock, release);
     this.members.push(node);
     return node;
   }
@@ -281,7 +341,14 @@ export class TestCluster implements AsyncDisposable {
       }
     }
     this.partitions.apply(this.members);
-    await this.settings.start(node);
+    await this.startApp(node);
+  }
+
+  private async startApp(node: ClusterNode): Promise<void> {
+    const release = node.installed;
+    const start = this.settings.releases.get(release) as Release;
+    node.app = await start(node);
+    node.release = release;
   }
 
   private async reshard(
@@ -345,6 +412,16 @@ export class TestCluster implements AsyncDisposable {
     return own;
   }
 
+  private checkRelease(name: string): string {
+    const { releases } = this.settings;
+    if (releases.has(name)) return name;
+    const message =
+      typeof name === "string"
+        ? noSuchName("release", name, [...releases.keys()])
+        : `a release is given by its name in the releases option, not ${describeInput(name)}`;
+    throw new RaftKVError("INVALID_ARGUMENT", message);
+  }
+
   private checkSide(nodes: readonly TestNode[]): ClusterNode[] {
     if (!Array.isArray(nodes)) throw unknownNodeError("a side must be an array, and each element");
     return nodes.map((node) => this.checkNode(node));
@@ -359,6 +436,8 @@ guardArguments(TestCluster, "cluster", {
   advanceTime: { takes: "milliseconds", fails: throws },
   kill: { takes: "node", remedy: "Call it once for each node." },
   restart: { takes: "node", remedy: "Call it once for each node." },
+  deploy: { takes: "node, release", remedy: "Call it once for each node." },
+  rollOut: { takes: "release", remedy: "Use deploy() for a single node." },
   addNode: { takes: "zone", remedy: "Set node options in createTestCluster()." },
   block: { takes: "from, to", fails: throws },
   heal: { takes: "", isCleanup: true, fails: throws },
@@ -373,7 +452,7 @@ guardArguments(TestCluster, "cluster", {
 /**
  * Starts a cluster of real nodes in this process.
  *
- * @param options - The number of nodes, their options and a startup callback.
+ * @param options - The number of nodes, their options, and the startup code of one or more releases.
  * @returns The cluster, once all nodes are serving.
  * @throws `INVALID_OPTION` or `INVALID_ZONE` for invalid options, and the errors of `start`.
  * @example
@@ -384,12 +463,14 @@ guardArguments(TestCluster, "cluster", {
  * await cluster.kill(await cluster.leaderOf("visits_0"));
  * ```
  */
-export async function createTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
+export async function createTestCluster<App = unknown, Apps = Record<string, App>>(
+  options: TestClusterOptions<App, Apps> = {},
+): Promise<TestCluster<NodeWith<Apps>>> {
   checkArguments(arguments, "createTestCluster(options)");
   const settings = resolveClusterOptions(options);
   for (let left = PORT_ATTEMPTS; ; left--) {
     const folder = await mkdtemp(join(tmpdir(), "raft-kv-testing-"));
-    const cluster = new TestCluster(settings, folder);
+    const cluster = new TestCluster<NodeWith<Apps>>(settings, folder);
     try {
       await cluster.open();
       return cluster;

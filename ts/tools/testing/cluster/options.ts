@@ -3,10 +3,10 @@
 import { checkNames, invalidOption, isRecord } from "../../../base/validation.ts";
 import { checkZone } from "../../../config/options/checks.ts";
 import { type NodeOptions, resolveNodeOptions } from "../../../config/options/node-options.ts";
-import type { TestNode } from "./node.ts";
+import type { Release } from "./node.ts";
 
 /** Options of `createTestCluster`. */
-export interface TestClusterOptions {
+export interface TestClusterOptions<App = unknown, Apps = Record<string, unknown>> {
   /** The initial number of nodes, from 1 to 9. Default: 3. */
   readonly nodes?: number | undefined;
   /** Zones assigned to the nodes in rotation. Default: a separate zone for each node. */
@@ -18,9 +18,14 @@ export interface TestClusterOptions {
   readonly options?: NodeOptions | undefined;
   /**
    * The application's startup code, such as `openKeyspace`. It is awaited after every node start,
-   * and runs concurrently for the initial nodes.
+   * and runs concurrently for the initial nodes. Its result becomes the node's `app`.
    */
-  readonly start?: ((node: TestNode) => unknown) | undefined;
+  readonly start?: Release<App> | undefined;
+  /**
+   * In place of `start`, the startup code of several releases, by name. The nodes begin with the
+   * first, and `deploy` and `rollOut` replace it.
+   */
+  readonly releases?: { readonly [Name in keyof Apps]: Release<Apps[Name]> } | undefined;
   /**
    * Timeout in milliseconds of `waitFor`, `settled`, `leaderOf`, `split` and `merge`. Default:
    * 20,000.
@@ -33,7 +38,8 @@ export interface ClusterSettings {
   readonly nodes: number;
   readonly zones: readonly string[];
   readonly options: NodeOptions;
-  readonly start: (node: TestNode) => unknown;
+  /** At least one. */
+  readonly releases: ReadonlyMap<string, Release>;
   readonly timeout: number;
 }
 
@@ -41,7 +47,7 @@ const NODES = 3;
 const NODES_MAX = 9;
 const TIMEOUT_MS = 20_000;
 const TIMEOUT_MS_MAX = 600_000;
-const OPTION_NAMES = ["nodes", "zones", "options", "start", "timeout"];
+const OPTION_NAMES = ["nodes", "zones", "options", "start", "releases", "timeout"];
 const RESERVED_OPTIONS = ["dataDir", "listen", "advertise", "seeds"] as const;
 
 /** Failover takes about half a second, and resharding starts almost immediately. */
@@ -69,7 +75,7 @@ export function resolveClusterOptions(given: unknown): ClusterSettings {
   const options = given === undefined ? {} : given;
   if (!isRecord(options)) throw invalidOption("createTestCluster's argument", given, "an object");
   checkNames("option of a test cluster", options, OPTION_NAMES);
-  const { nodes = NODES, zones = [], start = () => undefined, timeout = TIMEOUT_MS } = options;
+  const { nodes = NODES, zones = [], timeout = TIMEOUT_MS } = options;
   if (!isIntegerInRange(nodes, 1, NODES_MAX))
     throw invalidOption("nodes", nodes, `1 to ${NODES_MAX}`);
   if (!isIntegerInRange(timeout, 1, TIMEOUT_MS_MAX)) {
@@ -77,15 +83,29 @@ export function resolveClusterOptions(given: unknown): ClusterSettings {
   }
   if (!Array.isArray(zones)) throw invalidOption("zones", zones, "an array of names");
   for (const zone of zones) checkZone(zone);
-  if (typeof start !== "function")
-    throw invalidOption("start", start, "a function that takes a node");
   return {
     nodes,
     zones,
     timeout,
     options: { ...TEST_DEFAULTS, ...checkNodeOptions(options.options) },
-    start: start as ClusterSettings["start"],
+    releases: checkReleases(options.start, options.releases),
   };
+}
+
+function checkReleases(start: unknown, releases: unknown): Map<string, Release> {
+  if (releases === undefined)
+    return new Map([["default", start === undefined ? () => {} : checkRelease("start", start)]]);
+  if (start !== undefined)
+    throw invalidOption("start", start, "omitted, because each release has its own startup code");
+  const named = isRecord(releases) ? Object.entries(releases) : [];
+  if (named.length === 0)
+    throw invalidOption("releases", releases, "an object with the startup code of each release");
+  return new Map(named.map(([name, it]) => [name, checkRelease(`releases.${name}`, it)]));
+}
+
+function checkRelease(option: string, given: unknown): Release {
+  if (typeof given === "function") return given as Release;
+  throw invalidOption(option, given, "a function that takes a node");
 }
 
 function checkNodeOptions(given: unknown): NodeOptions {
