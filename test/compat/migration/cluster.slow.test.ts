@@ -5,7 +5,7 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { VERSION } from "../../../ts/base/version.ts";
-import { FEATURE_LEVEL } from "../../../ts/cluster/placement/feature-level.ts";
+import { FEATURE_LEVEL, PREVIOUS_RELEASE } from "../../../ts/cluster/placement/feature-level.ts";
 import { openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import {
@@ -99,10 +99,12 @@ describe.each([
     const added = second.kv.atomic().command("new", "a", { add: 1 });
     expect(await added.command("new", "b", { add: 2 }).commit({ timeout: 20_000 })).toEqual([1, 2]);
 
-    // Only a node of 0.4.0 that is down blocks the level, since 0.5.0 would let it return.
+    // A node that is down blocks the level after its own, since that level's release lets it return.
     const upgrade = async () => (await first.fleet.admin.status()).upgrade;
-    if (release === "0.4.0") expect((await upgrade())?.waitsFor).toHaveLength(1);
-    else expect((await upgrade())?.featureLevel).toBe(FEATURE_LEVEL);
+    const { level } = PREVIOUS_RELEASE;
+    if (release === "0.4.0") expect((await upgrade())?.featureLevel).toBeLessThan(level);
+    else expect((await upgrade())?.featureLevel).toBe(level);
+    expect((await upgrade())?.waitsFor).toHaveLength(release === "0.5.0" ? 1 : 0);
     const addOnce = () => first.kv.command("new", "c", { add: 1 }, { ...PATIENT, id: "once" });
     expect(await addOnce()).toBe(1);
 
@@ -124,7 +126,8 @@ describe.each([
     for (const { version } of await third.fleet.admin.nodes()) expect(version).toBe(VERSION);
     const format = Number(readFileSync(join(sample, "node-2", "format"), "utf8"));
     expect(format).toBe(10);
-    await expect.poll(upgrade).toMatchObject({ featureLevel: FEATURE_LEVEL, rollbackTo: "0.5.0" });
+    const view = { featureLevel: level, newestLevel: FEATURE_LEVEL, rollbackTo: "0.5.0" };
+    await expect.poll(upgrade).toMatchObject(view);
     expect(await addOnce()).toBe(1);
 
     // A backup has the group, or names it.

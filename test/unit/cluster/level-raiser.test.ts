@@ -1,4 +1,4 @@
-/** When the feature level rises by itself. Level 5 stands for that of a release with new features. */
+/** When the feature level rises by itself. Level 4 is that of 0.5.0. */
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { upgradeText } from "../../../ts/admin/format.ts";
 import { upgradeView } from "../../../ts/admin/operations/upgrade.ts";

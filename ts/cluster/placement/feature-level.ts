@@ -8,6 +8,7 @@
  * | 2 | 0.3.0 | feature levels, and jobs with values that are not JSON |
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
  * | 4 | 0.5.0 | segments of idempotency keys, levels that leave transactions off, the directory's `convert` command, a policy's `kind`, the fleet's record of restore points |
+ * | 5 | 0.6.0 | indexes with an `{ each }` field |
  *
  * Levels below that of the previous release remain in stored fleet state: in logs, and for nodes that have been
  * down since an upgrade that stopped all nodes.
@@ -17,8 +18,10 @@ import type { FleetNode, FleetState } from "./state.ts";
 
 /** The level that transactions need. */
 export const FIRST_FEATURE_LEVEL = 1;
+/** The level that indexes with an `{ each }` field need. */
+export const ELEMENT_INDEXES_LEVEL = 5;
 /** The level of this release. */
-export const FEATURE_LEVEL = 4;
+export const FEATURE_LEVEL = 5;
 /**
  * The oldest release that can share a cluster with this one. Every peer has its level, so only what
  * a higher level adds needs a gate. A cluster can roll back to it until such a level is enabled.
@@ -30,7 +33,7 @@ export const ROLLBACK_PERIOD_MS: number = 24 * 60 * 60 * 1_000;
 export const LAST_LEVEL_WITH_TRANSACTIONS = 3;
 
 /** For each level, the lowest level of its release's peers. Logs replay with these numbers. */
-const LOWEST_PEER: Readonly<Record<number, number>> = { 1: 0, 2: 1, 3: 1, 4: 3 };
+const LOWEST_PEER: Readonly<Record<number, number>> = { 1: 0, 2: 1, 3: 1, 4: 3, 5: 4 };
 
 /** Announced beside the level, because the fleet's rules read them. */
 export const BASE_LEVEL_FLAGS = {

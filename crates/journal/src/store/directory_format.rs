@@ -10,7 +10,7 @@ use crate::error::JournalError;
 use super::files::{rename, sync_directory};
 
 /// The newest directory format. `docs/internals/formats.md` lists what each version added.
-const DIRECTORY_FORMAT_VERSION: u32 = 10;
+const DIRECTORY_FORMAT_VERSION: u32 = 11;
 
 /// Has no staging file.
 pub(super) const WITHOUT_STAGING: u32 = 1;

@@ -44,12 +44,12 @@ fn a_closed_directory_can_be_reopened_immediately() {
 fn another_format_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     drop(Journal::open(in_folder(&folder)).unwrap());
-    for found in [0, 11] {
+    for found in [0, 12] {
         std::fs::write(folder.path().join("data/format"), format!("{found}\n")).unwrap();
         let refused = Journal::open(in_folder(&folder)).map(drop);
         let Err(JournalError::FormatVersion {
             found: reported,
-            supported: 10,
+            supported: 11,
         }) = refused
         else {
             panic!("{refused:?}");
@@ -97,14 +97,20 @@ fn opening_raises_an_older_format_and_keeps_that_of_a_feature_level() {
     std::fs::write(&path, "2\n").unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
     assert_eq!(format(), "10\n");
-    for level in [0, 3, 5, u32::MAX] {
+    for level in [0, 3, 6, u32::MAX] {
         assert!(journal.require_feature_level(level).is_err());
     }
     journal.require_feature_level(4).unwrap();
     journal.close().unwrap();
     let journal = Journal::open(in_folder(&folder)).unwrap();
-    assert_eq!(journal.group(1).state().next_index, 3);
     assert_eq!(format(), "10\n");
+    for level in [5, 4] {
+        journal.require_feature_level(level).unwrap();
+    }
+    journal.close().unwrap();
+    let journal = Journal::open(in_folder(&folder)).unwrap();
+    assert_eq!(journal.group(1).state().next_index, 3);
+    assert_eq!(format(), "11\n");
 }
 
 #[test]
