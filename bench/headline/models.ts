@@ -1,4 +1,4 @@
-/** The quota command as a model: alone, with a schema, with two indexed fields, and with reads that list a page. */
+/** The quota command as a model: alone, with a schema, with indexed fields or tags, and with reads that list a page. */
 
 import { defineModel, type RaftKVFunctions } from "raft-kv";
 import { z } from "zod";
@@ -6,6 +6,7 @@ import { type Quota, type Quotas, type Use, useOf } from "./quotas.ts";
 import type { ModelKind } from "./scenarios.ts";
 
 const OWNERS = 1000;
+const TAGS = 5;
 const PAGE_ENTRIES = 50;
 
 /** Does what `quotaModule` does. */
@@ -67,6 +68,23 @@ const OwnedQuota = defineModel({
   queries: { get: (quota) => quota },
 });
 
+/** Keeps its last owners as tags, so that a command changes one entry in an index on either field. */
+const TaggedQuota = defineModel({
+  initial: (_key: string) => ({
+    ...{ used: 0, note: "", owner: "" },
+    tags: Array.from({ length: TAGS }, (_, at) => `tag-${at}`),
+  }),
+  commands: {
+    use(quota, [limit, note, owner]: readonly [...Use, owner: string]) {
+      if (quota.used >= limit) return 0;
+      quota.note = note;
+      quota.owner = quota.tags[quota.used % TAGS] = owner;
+      return ++quota.used;
+    },
+  },
+  queries: { get: (quota) => quota },
+});
+
 const KEYSPACE_OPTIONS = {
   unindexed: {},
   indexed: { indexes: { owner: ["owner"], used: ["used"] } },
@@ -122,6 +140,14 @@ export async function openModel(
     );
     return {
       use: (key, note) => quotas.at(key).use(useOf(note)),
+      read: (key) => quotas.at(key).get(),
+    };
+  }
+  if (kind === "tagged" || kind === "owned") {
+    const indexes = { owner: [kind === "tagged" ? { each: "tags" } : "owner"] };
+    const quotas = await kv.openKeyspace(name, TaggedQuota, { indexes });
+    return {
+      use: (key, note) => quotas.at(key).use(ownedUseOf(note)),
       read: (key) => quotas.at(key).get(),
     };
   }

@@ -17,7 +17,15 @@ export interface DataSet {
 
 /** The keyspaces of `models.ts`. */
 export type ModelKind =
-  "quota" | "unchecked" | "checked" | "unindexed" | "indexed" | "key-pages" | "index-pages";
+  | "quota"
+  | "unchecked"
+  | "checked"
+  | "unindexed"
+  | "indexed"
+  | "tagged"
+  | "owned"
+  | "key-pages"
+  | "index-pages";
 
 export const SMALL_DATA: DataSet = { keys: 10_000 };
 const LARGE_DATA: DataSet = { keys: 3_000_000 };
@@ -178,6 +186,13 @@ const MODEL_SCENARIOS: readonly Scenario[] = [
     data: modelData("indexed"),
     baseline: { label: "unindexed", data: modelData("unindexed") },
     targets: [{ ...throughput("members", 0.6), isToBaseline: true }, throughput("members", 2)],
+  },
+  {
+    ...ownCommand("tagged", SMALL_DATA.keys),
+    title: "A command that replaces one of five indexed tags, 32 callers per process",
+    data: modelData("tagged"),
+    baseline: { label: "plain index", data: modelData("owned") },
+    contenders: ["members"],
   },
   {
     ...mix("index-page", 100, 1, { ...latency("members", 1.5), isToBaseline: true }),

@@ -72,7 +72,7 @@ it("a format 2 directory opens intact, migrates, and keeps its values when the c
   expect(await again.kv.query("counts", 0, null)).toBeUndefined();
 });
 
-it.each([3, 4, 5, 6, 7, 8, 9, 10])(
+it.each([3, 4, 5, 6, 7, 8, 9, 10, 11])(
   "a format %i directory with native shards opens intact",
   async (format) => {
     const node = await open(storedDirectory(format));
@@ -83,7 +83,7 @@ it.each([3, 4, 5, 6, 7, 8, 9, 10])(
   },
 );
 
-it.each([5, 6, 7, 8, 9, 10])(
+it.each([5, 6, 7, 8, 9, 10, 11])(
   "a format %i directory with an incremental snapshot opens intact",
   async (format) => {
     const { kv } = await open(storedDirectory(format));
@@ -117,7 +117,7 @@ it("a format 7 directory keeps its ordered keys, and completes its committed tra
 });
 
 // A transaction's id expires after a day, so the clock is set back. That needs a preloaded library.
-it.runIf(process.platform === "linux").each([7, 8, 9, 10])(
+it.runIf(process.platform === "linux").each([7, 8, 9, 10, 11])(
   "a format %i directory keeps the ids of its transactions and commands",
   async (format) => {
     const clocks = new WallClocks(scratchDirectory());
@@ -156,6 +156,19 @@ it("a format 10 directory keeps its declared indexes", async () => {
   ]);
 });
 
+it("a format 11 directory keeps its indexes on elements", async () => {
+  const { kv } = await open(storedDirectory(11));
+  const tagged = await kv.openKeyspace("tagged", values);
+  const keysIn = async (name: string) =>
+    (await tagged.index(name).list()).entries.map(({ key }) => key);
+  expect(await keysIn("tag")).toEqual([0, 1, 3, 0, 1]);
+  expect(await keysIn("sku")).toEqual([2, 1, 0, 3, 3]);
+  expect(await kv.listIndexes("tagged")).toMatchObject([
+    { fields: ["tenant", { each: "tags" }], invalidKeys: [2] },
+    { fields: [{ each: "items.sku" }], unique: true, isReady: true },
+  ]);
+});
+
 it("a format 8 directory keeps its packed jobs", async () => {
   const { kv } = await open(storedDirectory(8));
   const { jobs } = await (await openQueue("jobs", { kv })).list("waiting");
@@ -177,7 +190,7 @@ it("a format 10 directory keeps a retried job's place and id, and the id of an e
   ]);
 });
 
-it.each([9, 10])(
+it.each([9, 10, 11])(
   "a format %i directory keeps a queue's policy, limits, failures and timeouts",
   async (format) => {
     const { kv } = await open(storedDirectory(format));

@@ -11,6 +11,7 @@
  * - `format-8.json.gz` adds feature level 2, and a queue with packed jobs.
  * - `format-9.json.gz` adds feature level 3, and a queue with limits, timeouts and a failure.
  * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, puts, declared indexes, policies with a kind, and the record of restore points.
+ * - `format-11.json.gz` adds feature level 5, and indexes on elements.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -61,11 +62,12 @@ async function fill(dataDir) {
   const queue = await openQueue("jobs", { kv: node.kv });
   for (const id of ["first", "second"]) await queue.add({ at: new Date(0) }, { id });
   await leaveControlledJobs(await openQueue("controlled", { kv: node.kv }));
-  while (readFileSync(join(dataDir, "format"), "utf8").trim() !== "10") await sleep(50);
+  while (readFileSync(join(dataDir, "format"), "utf8").trim() !== "11") await sleep(50);
   await queue.add({ at: new Date(0) }, { id: "third" });
   const open = (/** @type {string} */ name) => openQueue(name, { kv: node.kv });
   await leaveReturnedJob(node, await open("returned"), await open("unused"));
   await leaveIndexes(node, files);
+  await leaveElementIndexes(node, files);
   await leaveTransactions(node, files);
   await leavePuts(node, await openStore({ kv: node.kv }));
 }
@@ -87,6 +89,25 @@ async function leaveIndexes({ kv }, snapshots) {
   await kv.dropIndex("indexed", "dropped");
   await kv.createIndex("indexed", "rank", ["nested.rank"]);
   await indexed.command(4, { set: { at: "first", nested: { rank: 1 } } });
+}
+
+/**
+ * Leaves one index on elements in a snapshot, and in the log the build of another and a change of both.
+ * @param {import("raft-kv").RaftKVNode} node
+ * @param {() => string[]} snapshots
+ */
+async function leaveElementIndexes({ kv }, snapshots) {
+  const tagged = await kv.openKeyspace("tagged", values, null, { maxShards: 1 });
+  for (const [key, tags] of [["b", "a", "b"], new Set(["c", "a"]), [{}], ["d"]].entries())
+    await tagged.command(key, { set: { tenant: "acme", tags, items: [{ sku: -key }] } });
+  await kv.createIndex("tagged", "tag", ["tenant", { each: "tags" }]);
+  const before = new Set(snapshots());
+  for (let at = 0; snapshots().every((name) => before.has(name)); at++)
+    await tagged.command("filler", { set: LARGE + at });
+  await kv.createIndex("tagged", "sku", { fields: [{ each: "items.sku" }], unique: true });
+  await tagged.command(3, {
+    set: { tenant: "acme", tags: ["a"], items: [{ sku: 1 }, { sku: 2 }] },
+  });
 }
 
 /**

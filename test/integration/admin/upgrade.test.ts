@@ -7,10 +7,12 @@ import type { JoiningNode } from "../../../ts/cluster/placement/commands.ts";
 import { PREVIOUS_RELEASE } from "../../../ts/cluster/placement/feature-level.ts";
 import { type NodeOptions, openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { json, raftKv } from "../cli/support.ts";
+import { newClient } from "../clients/members.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { newNode, QUICK, scratchDirectory } from "../node/support/nodes.ts";
 
 const TOKEN = "a-token-that-is-long-enough";
+const TAG = [{ each: "tags" }];
 
 /** Makes the nodes of the zone "previous" announce the level of 0.5.0. */
 function announcePreviousLevel(): void {
@@ -59,6 +61,32 @@ test("the level waits for an older member, also on an operator's command", async
     outcome: "not applied",
     message: expect.stringContaining(name),
   });
+
+  const client = await newClient([other!]);
+  await openStore({ kv: newer.kv });
+  for (const { kv } of [newer, client]) {
+    const refused = { code: "UPGRADE_REQUIRED", message: expect.stringContaining(name) };
+    await expect(kv.createIndex("store", "tag", TAG)).rejects.toMatchObject(refused);
+    const opening = openStore({ kv, name: "new", indexes: { tag: TAG } });
+    await expect(opening).rejects.toMatchObject(refused);
+  }
+  expect(await newer.kv.listIndexes("store")).toEqual([]);
+  expect(await newer.kv.listKeyspaces()).toEqual(["store"]);
+});
+
+test("the first index on elements ends the rollback period, unless it is refused", async () => {
+  announcePreviousLevel();
+  const dataDir = scratchDirectory();
+  await (await start("previous", { dataDir })).close();
+  const node = await start("current", { dataDir });
+  await openStore({ kv: node.kv, indexes: { plain: ["tags"] } });
+  await expect(node.kv.createIndex("store", "plain", TAG)).rejects.toMatchObject({
+    code: "INDEX_CONFLICT",
+  });
+  expect(await upgradeOf(node)).toMatchObject({ featureLevel: 4, rollbackTo: "0.5.0" });
+  await node.kv.createIndex("store", "tag", TAG);
+  expect(await upgradeOf(node)).toMatchObject({ featureLevel: 5, rollbackTo: null });
+  await expect.poll(() => formatOf(dataDir)).toBe(11);
 });
 
 test("writes leave a rollback possible, and finalize-upgrade ends it", async () => {

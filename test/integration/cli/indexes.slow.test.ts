@@ -1,9 +1,11 @@
 /** `raft-kv index` against a real node. */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, test } from "vitest";
 import { defineModel, openStore } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
-import { READ_TOKEN, TOKEN } from "../admin/support/requests.ts";
-import { openNode } from "../node/support/nodes.ts";
+import { post, READ_TOKEN, TOKEN } from "../admin/support/requests.ts";
+import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { json, raftKv } from "./support.ts";
 
 async function start() {
@@ -77,6 +79,34 @@ test("adds an index after confirmation, reports the keys that it omits, and drop
     "zip",
     "seen",
   ]);
+});
+
+test("adds and reads an index on elements, which refuses too many from every tool", async () => {
+  const { node, store, run, lines } = await start();
+  await store.set("ada", { team: "red", tags: ["a", "b"] });
+  await store.set("bo", { team: "red", tags: ["b"] });
+  expect((await run("index add store tag team each:tags --yes")).output).toMatch(
+    /^store +tag +team, each:tags +no +ready +0$/m,
+  );
+  expect(await lines("query store tag red")).toEqual(["ada", "ada", "bo"]);
+  const headers = { authorization: `Bearer ${TOKEN}` };
+  const ask = async (path: string, body: object) =>
+    (await post(node, path, { keyspace: "store", index: "tag", ...body }, headers)).json();
+  expect(await ask("/v1/index/add", { fields: ["team", { each: "tags" }] })).toMatchObject({
+    isReady: true,
+  });
+  expect(await ask("/v1/index/count", { prefix: ["red", "b"] })).toEqual({ count: 2 });
+  expect(await ask("/dashboard/keys", { prefix: "red" })).toMatchObject({
+    entries: [{ key: "ada" }, { key: "bo" }],
+  });
+
+  const value = { team: "red", tags: Array(1_001).fill(0) };
+  const file = join(scratchDirectory(), "long.ndjson");
+  writeFileSync(file, `${JSON.stringify({ key: "long", value })}\n`);
+  const refused = { code: 1, errors: expect.stringMatching(/at most 1000 elements/) };
+  expect(await run(`set store long ${JSON.stringify(value)} --yes`)).toMatchObject(refused);
+  expect(await run(`import ${file} --keyspace store`)).toMatchObject(refused);
+  expect(await store.get("long")).toBeUndefined();
 });
 
 test("names the cause of each mistake", async () => {

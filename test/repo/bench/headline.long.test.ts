@@ -72,10 +72,10 @@ test("members complete own commands, several stores and a fixed rate without TLS
 });
 
 test("members complete the workloads of models and indexes, with their baselines", async () => {
-  const run = start("--only model,indexed,index-page --contenders members --seconds 1");
+  const run = start("--only model,indexed,tagged,index-page --contenders members --seconds 1");
   expect(await run.code, run.output).toBe(0);
   const rates = report().results.flatMap(({ rounds }) => [rounds.members, rounds.baseline]);
-  expect(rates.map((it) => it![0]!.perSecond > 0)).toEqual(Array(6).fill(true));
+  expect(rates.map((it) => it![0]!.perSecond > 0)).toEqual(Array(8).fill(true));
 });
 
 test("members and clients complete the transaction workload", async () => {

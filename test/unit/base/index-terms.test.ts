@@ -16,12 +16,20 @@ import { type Content, EntryWriter } from "../../../ts/shard/format/entry.ts";
 import { withAlarms } from "../../../ts/shard/module/alarms.ts";
 import { anyValue, HOLE, sparseArray } from "./codec/support.ts";
 
-const FIELDS = [["a"], ["b", "a"], ["c.a"], ["c.c.é", "Ω"], ["link.a"], ["length"], ["a.length"]];
+const FIELDS = [
+  ...[["a"], ["b", "a"], ["c.a"], ["c.c.é", "Ω"], ["link.a"], ["length"], ["a.length"]],
+  ...[
+    [{ each: "a" }],
+    ["b", { each: "c.a" }],
+    [{ each: "first.a.b" }, "c.a"],
+    [{ each: "link.b" }],
+  ],
+];
 const indexes = FIELDS.map((fields, at) => ({ name: "i", fields, unique: false, number: at + 1 }));
 const KEY = "key";
 
-/** The key's entry in each index of a replica that has stored this content, or "" for none. */
-function entriesInReplica(content: Content): string[] {
+/** The key's entries in each index of a replica that has stored this content. */
+function entriesInReplica(content: Content): string[][] {
   const shard = createStandaloneShard({ keyspace: "terms", start: 0, end: HASH_END });
   const writer = new EntryWriter();
   const sender = { node: 1, incarnation: 1, acknowledged: 0, position: 0 };
@@ -38,13 +46,20 @@ function entriesInReplica(content: Content): string[] {
     void shard.apply(1, bytes.subarray(0, length));
   writer.propose({ propose }, 0, 0);
   return indexes.map(({ number }) => {
-    const page = shard.list(0, HASH_END, Buffer.of(), Buffer.of(0xff), false, 9, 0, number)!;
-    // The first entry follows the page's header, and the key's hash and fingerprint.
-    return page.length === 8 ? "" : page.toString("latin1", 20, 20 + page.readUInt32LE(16));
+    const entries: string[] = [];
+    for (let lower = Buffer.of(); ;) {
+      const page = shard.list(0, HASH_END, lower, Buffer.of(0xff), false, 1, 0, number)!;
+      // The entry follows the boundary at which to resume, and the key's hash and fingerprint.
+      const at = 8 + page.readUInt32LE(4);
+      if (page.length > at)
+        entries.push(page.toString("latin1", at + 12, at + 12 + page.readUInt32LE(at + 8)));
+      if (at === 8) return entries;
+      lower = Buffer.from(page.subarray(8, at));
+    }
   });
 }
 
-function entriesInHost(value: unknown): string[] {
+function entriesInHost(value: unknown): string[][] {
   return indexes.map((index) => {
     const reader = new TermReader(index);
     const terms = reader.entriesOf(value);
@@ -52,9 +67,9 @@ function entriesInHost(value: unknown): string[] {
       terms instanceof InvalidTerm ? terms : reader.findObstacle(value),
     );
     // The status adds up both kinds of omitted keys.
-    if (!(terms instanceof InvalidTerm) && terms.length === 0) return "";
-    expect(reader.findObstacle(value)).toBeNull();
-    return (terms instanceof InvalidTerm ? "\xfe" : terms[0]) + orderedKey(KEY);
+    const entries = terms instanceof InvalidTerm ? ["\xfe"] : terms;
+    if (entries.length > 0) expect(reader.findObstacle(value)).toBeNull();
+    return entries.map((it) => it + orderedKey(KEY)).sort();
   });
 }
 
@@ -88,6 +103,7 @@ const unusual = fc.constantFrom(
   new ArrayBuffer(3),
   new DataView(new ArrayBuffer(2)),
   sparseArray(1, HOLE, 3),
+  Object.assign(sparseArray(1, HOLE, 3), { named: 2 }),
   Array.from({ length: 16 }).reduce((inner) => [inner], 1),
   Array.from({ length: 17 }).reduce((inner) => [inner], 1),
 );
@@ -100,6 +116,8 @@ const { record } = fc.letrec<{ record: Record<string, unknown>; part: unknown }>
     { arbitrary: scalar, weight: 4 },
     { arbitrary: tie("record"), weight: 2 },
     fc.array(scalar, { maxLength: 3 }),
+    fc.array(tie("part"), { maxLength: 3 }),
+    fc.array(fc.oneof(fc.nat(2), tie("record")), { maxLength: 3 }).map((items) => new Set(items)),
     unusual,
     anyValue,
   ),
@@ -124,7 +142,24 @@ test("a replica finds the fields around the Maps of a chunked value", () => {
   expect(chunks.length).toBeGreaterThan(15_000);
   const entries = entriesInReplica({ replacesAll: true, chunks });
   expect(entries).toEqual(entriesInHost(value));
-  expect(entries.map((entry) => entry[0])).toEqual(["\x05", "\xfe", "\x02", ...Array(4)]);
+  const types = entries.map(([entry]) => entry?.[0]);
+  expect(types).toEqual(["\x05", "\xfe", "\x02", ...Array(4), "\x05", "\xfe", ...Array(2)]);
+});
+
+test("the limit on elements counts those of all arrays on the path", () => {
+  const numbers = (length: number) => Array.from({ length }, (_, at) => at);
+  const shared = { a: numbers(499) };
+  for (const [value, index, count] of [
+    [{ a: numbers(1_000) }, 7, 1_000],
+    [{ a: new Set(numbers(1_001)) }, 7, "invalid"],
+    [{ b: 1, c: [shared, shared] }, 8, 499],
+    [{ b: 1, c: [shared, shared, null] }, 8, "invalid"],
+    [{ c: [shared, shared, null] }, 8, 0],
+  ] as const) {
+    const entries = entriesInReplica(encodeValue(value));
+    expect(entries).toEqual(entriesInHost(value));
+    expect(entries[index]![0]?.[0] === "\xfe" ? "invalid" : entries[index]!.length).toBe(count);
+  }
 });
 
 test("an array that is shared exponentially often is too large, and is not expanded", () => {

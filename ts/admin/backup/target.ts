@@ -15,6 +15,7 @@ import { type Key, keyIdentity, Reader, Writer, writeKey } from "../../base/code
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause, within } from "../../base/flow/deadline.ts";
 import { checkIndexes } from "../../base/indexes/definition.ts";
+import { hasEach } from "../../base/indexes/fields.ts";
 import {
   BACKUP_OWNER_POLL_MS,
   BACKUP_OWNER_WAIT_MS,
@@ -25,10 +26,12 @@ import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
 import { emptyReport } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
-import type { RestoreHold } from "../../cluster/directory/state.ts";
+import type { KeyspaceEntry, RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
+import { ELEMENT_INDEXES_LEVEL } from "../../cluster/placement/feature-level.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
+import { indexOfInvalidTerm, TermChecks } from "../../shard/module/term-checks.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import {
   type ConflictRule,
@@ -98,6 +101,8 @@ export class ClusterTarget implements RestoreTarget {
   async begin(wanted: readonly WantedKeyspace[]): Promise<TargetKeyspace[]> {
     const { ports } = this;
     const keyspaces = await this.withModules(wanted);
+    if (keyspaces.some(({ indexes }) => checkIndexes(indexes).some(hasEach)))
+      await ports.enableFeatureLevel(ELEMENT_INDEXES_LEVEL);
     const groups = await addGroups(ports, wanted.filter(isGroup));
     for (const keyspace of keyspaces) {
       const known = ports.directory().keyspaces.get(keyspace.name);
@@ -185,6 +190,7 @@ export class ClusterTarget implements RestoreTarget {
     entries: Uint8Array,
     { overwrite, keepExisting, exact, isImport }: PlacementRule,
   ): Promise<PlacedEntries> {
+    if (isImport) checkElements(findRegistered(this.ports, keyspace, "restore"), entries);
     // Shards cannot tell an import's entries from those of the restore that blocks them.
     if (isImport && findRegistered(this.ports, keyspace, "restore").settings.hold?.blocks)
       await untilUnblocked(
@@ -448,4 +454,21 @@ function notBound(keyspace: string): RaftKVError {
 function noOwner(keyspace: string): RaftKVError {
   const message = `no shard of keyspace ${keyspace} currently accepts the entries; retry the restore later`;
   return new RaftKVError("NO_LEADER", message, { keyspace });
+}
+
+/**
+ * Refuses imported values that an `{ each }` field cannot hold. Shards keep them, because a backup
+ * can have values that are older than the index. @throws `INVALID_TERM`
+ */
+function checkElements(keyspace: KeyspaceEntry, entries: Uint8Array): void {
+  const { version, indexes } = indexesOf(keyspace);
+  if (!indexes.some(hasEach)) return;
+  const checks = new TermChecks(keyspace.name, { version, indexes: indexes.filter(hasEach) });
+  for (const reader = new Reader(entries); reader.at < entries.length;) {
+    const { key, value } = decodeEntry(reader);
+    const refusal = checks.check(key, value);
+    if (refusal === null) continue;
+    const details = { keyspace: keyspace.name, index: indexOfInvalidTerm(refusal) };
+    throw new RaftKVError("INVALID_TERM", refusal.message, { ...details, outcome: "not applied" });
+  }
 }

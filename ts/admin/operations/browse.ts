@@ -1,5 +1,5 @@
 /** Pages of keys with previews of their values, for the dashboard's key browser. */
-import { type Key, writeKey } from "../../base/codec/key.ts";
+import { type Key, keyIdentity, writeKey } from "../../base/codec/key.ts";
 import { hasPrefix, type KeyPrefix } from "../../base/codec/key-prefix.ts";
 import type { PreviewOptions } from "../../base/codec/preview.ts";
 import { Writer } from "../../base/codec/writer.ts";
@@ -100,7 +100,9 @@ async function listIndex(
     throw new RaftKVError("SHARD_BUSY", message, { keyspace, index, outcome: "not applied" });
   }
   const page = await indexes.list(keyspace, index, { ...options, limit: BROWSE_PAGE_KEYS });
-  const keys = page.entries.map(({ key }) => key as Key);
+  // With an `{ each }` field, a key may have several entries. A page has one row for it.
+  const distinct = new Map(page.entries.map(({ key }) => [keyIdentity(key as Key), key as Key]));
+  const keys = [...distinct.values()];
   return {
     keys,
     order: "index",

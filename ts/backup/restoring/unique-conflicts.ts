@@ -2,6 +2,8 @@
 
 import type { KeyIdentity } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { ELEMENTS_MAX } from "../../base/indexes/elements.ts";
+import { hasEach } from "../../base/indexes/fields.ts";
 import { TermReader } from "../../base/indexes/terms.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
@@ -14,7 +16,7 @@ import { digestOfKey, type KeyspaceSides, type OnRead } from "./keyspace-sides.t
 const OVERWRITTEN_MAX = 100_000;
 const OVERWRITTEN_BYTES_MAX = 64 * 1024 * 1024;
 
-/** An index's name, a colon, and a value's encoded terms in it. */
+/** An index's name, a colon, and the encoded terms of an entry in it. */
 type Term = string;
 
 type Side = "saved" | "current";
@@ -57,7 +59,7 @@ class UniqueCheck {
     const { sides, into } = this;
     const holders = new DigestSet();
     // Each term takes two digests.
-    const parts = partsFor(2 * this.readers.length * (await sides.savedKeysMax()));
+    const parts = partsFor(2 * (await this.savedTermsMax()));
     for (const [at, isInPart] of parts.entries()) {
       const report = (half: number): OnRead => {
         return (keys, done) => onRead(keys, (at + (half + done) / 2) / parts.length);
@@ -115,6 +117,18 @@ class UniqueCheck {
     }
   }
 
+  /** An upper bound on the saved terms. They are counted only if that can save passes. */
+  private async savedTermsMax(): Promise<number> {
+    const { sides, readers } = this;
+    const perKey = readers.reduce((sum, it) => sum + (hasEach(it.index) ? ELEMENTS_MAX : 1), 0);
+    const bound = perKey * (await sides.savedKeysMax());
+    if (perKey === readers.length || 2 * bound < DIGESTS_MAX) return bound;
+    let terms = 0;
+    for await (const entries of sides.savedEntries())
+      for (const entry of entries) terms += this.termsOf(entry).length;
+    return terms;
+  }
+
   /** The digests of the terms in a part, alone and together with their keys. */
   private async readSavedTerms(
     isInPart: (digest: Digest) => boolean,
@@ -155,10 +169,10 @@ class UniqueCheck {
 
   /** Throws if another saved key has one of an entry's terms. A holder may have changed since. */
   private async refuseSharedTerm(entry: EntryImage, side: Side): Promise<void> {
-    const own = this.termsOf(entry);
+    const own = new Set(this.termsOf(entry));
     for await (const entries of this.sides.savedEntries()) {
       for (const saved of entries.filter(({ identity }) => identity !== entry.identity)) {
-        const term = this.termsOf(saved).find((it) => own.includes(it));
+        const term = this.termsOf(saved).find((it) => own.has(it));
         if (term !== undefined) throw violation(this.into.name, term, saved, entry, side);
       }
     }

@@ -95,6 +95,11 @@ export function checkIndex(name: unknown, declaration: unknown): IndexDefinition
     throw invalidOption(`The field list of the index ${name}`, fields, allowed);
   }
   const checked = Array.from(fields, (field: unknown) => checkField(name, field));
+  if (checked.filter((field) => typeof field !== "string").length > 1) {
+    throw optionError(
+      `The index ${name} has several { each } fields. Declare an index for each, or store the combinations in one array.`,
+    );
+  }
   const repeated = checked.find((field, at) => checked.indexOf(field) < at);
   if (repeated !== undefined)
     throw optionError(`The index ${name} has the field ${describeInput(repeated)} twice.`);
@@ -116,15 +121,21 @@ export function checkNoBrackets({ name, fields }: IndexDefinition): void {
   const field = fields.map(describeField).find((it) => /\[[\d*]*\]/.test(it));
   if (field === undefined) return;
   const allowed =
-    "a path without brackets, because it cannot enter an array. Give each item a key of its own";
+    'a path without brackets. To index the elements of an array, write { each: "items.sku" }';
   throw invalidOption(`A field of the index ${name}`, field, allowed);
 }
 
-function checkField(index: string, field: unknown): string {
+function checkField(index: string, field: unknown): IndexField {
+  if (!isPlainObject(field)) return checkPath(index, field);
+  checkNames("field option", field, ["each"]);
+  return { each: checkPath(index, field.each) };
+}
+
+function checkPath(index: string, field: unknown): string {
   const isName = (part: string) => part !== "" && part === part.trim();
   const isPath = typeof field === "string" && field.split(".").every(isName);
   if (isPath && field.length <= FIELD_LENGTH_MAX) return field;
-  const allowed = `a property name or a path such as "address.city", of at most ${FIELD_LENGTH_MAX} characters and without surrounding spaces`;
+  const allowed = `a property name or a path such as "address.city", of at most ${FIELD_LENGTH_MAX} characters and without surrounding spaces, alone or as in { each: "tags" }`;
   throw invalidOption(`A field of the index ${index}`, field, allowed);
 }
 

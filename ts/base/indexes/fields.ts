@@ -7,6 +7,8 @@
  */
 export type IndexField = string | { readonly each: string };
 
+const EACH = "each:";
+
 interface WithFields {
   readonly fields: readonly IndexField[];
 }
@@ -28,7 +30,12 @@ export function hasEach(index: WithFields): boolean {
 
 /** Formats a field as the CLI takes it. */
 export function describeField(field: IndexField): string {
-  return typeof field === "string" ? field : `each:${field.each}`;
+  return typeof field === "string" ? field : EACH + field.each;
+}
+
+/** The inverse of `describeField`. */
+export function parseField(word: string): IndexField {
+  return word.startsWith(EACH) ? { each: word.slice(EACH.length) } : word;
 }
 
 /** Formats fields for a message or a table. */

@@ -44,7 +44,7 @@ export const PATHS_ALLOWED: string =
   "A path leads through plain objects, and in an { each } field also through arrays and Sets of them";
 
 /** Says how many elements a key can have, for error messages. */
-export const ELEMENTS_ALLOWED: string = `A key has at most ${ELEMENTS_MAX} elements in an index, so spread more over several keys`;
+export const ELEMENTS_ALLOWED: string = `A key has at most ${ELEMENTS_MAX} elements in an index, so spread a longer list over several keys`;
 
 const TOO_LARGE = new InvalidTerm("too large");
 const FIRST = { bytes: "\x01", text: "\x02", number: "\x05", array: "\x08", date: "\x09" } as const;

@@ -9,6 +9,9 @@ import {
   type TermInsertion,
 } from "../../shard/protocol/unique-terms.ts";
 
+/** The terms in one request, which bounds its size and the time that its shard spends on it at once. */
+const PROBE_TERMS_MAX = 1_024;
+
 /** A keyspace as this node knows it. Its shards may be outdated. */
 export interface ProbedKeyspace {
   readonly number: number;
@@ -44,17 +47,16 @@ export function probeShards(
         if (finding === FINDING.taken && ++taken === insertions.length) end();
       }
     };
-    const probe = async (
-      keyspace: number,
-      { start, end }: HashRange,
-      own: readonly TermInsertion[],
-    ) => {
-      while (start < end) {
-        const request = { type: "probe", start, end, writer, gains: own } as const;
-        const reply = await context.sendToOwner(keyspace, start, request);
-        if (reply.type !== "probed" || reply.end <= start) return record(own, []);
-        record(own, reply.findings);
-        start = reply.end;
+    const probe = async (keyspace: number, range: HashRange, own: readonly TermInsertion[]) => {
+      for (let at = 0; at < own.length; at += PROBE_TERMS_MAX) {
+        const gains = own.slice(at, at + PROBE_TERMS_MAX);
+        for (let { start, end } = range; start < end;) {
+          const request = { type: "probe", start, end, writer, gains } as const;
+          const reply = await context.sendToOwner(keyspace, start, request);
+          if (reply.type !== "probed" || reply.end <= start) return record(own.slice(at), []);
+          record(gains, reply.findings);
+          start = reply.end;
+        }
       }
     };
     const probes = [...new Set(insertions.map(({ keyspace }) => keyspace))].flatMap((name) => {

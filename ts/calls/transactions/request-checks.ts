@@ -81,10 +81,14 @@ function areInsertions(value: unknown): boolean {
   return Array.isArray(value) && [...value].every(isInsertion);
 }
 
+function areStrings(value: unknown): boolean {
+  return Array.isArray(value) && [...value].every((item) => typeof item === "string");
+}
+
 function areTermChanges(value: unknown): boolean {
   const isChange = (given: unknown) => {
     const { place, keyspace, key, before, after } = Object(given) as Record<string, unknown>;
-    const hasTerms = isList(before, (term) => typeof term === "string") && areInsertions(after);
+    const hasTerms = areStrings(before) && areInsertions(after);
     return isPlace(place) && typeof keyspace === "string" && isKey(key) && hasTerms;
   };
   return Array.isArray(value) && [...value].every(isChange);

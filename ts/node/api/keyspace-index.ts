@@ -28,7 +28,10 @@ const ONE_ARRAY = "Pass several terms as one array.";
 /**
  * Finds a keyspace's keys by fields of their values. Obtain one from `Keyspace.index`.
  *
- * Entries are sorted by their terms, and then by key. Besides the errors of `Keyspace.list`, methods
+ * Entries are sorted by their terms, and then by key. With an `{ each }` field, a key has an entry for
+ * each distinct element, so a range that covers several of them lists it several times.
+ *
+ * Besides the errors of `Keyspace.list`, methods
  * reject with `NO_SUCH_INDEX`, and with `INDEX_CONFLICT` if another process has redefined the index.
  */
 export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = ExactTerms<Terms>> {
@@ -132,7 +135,7 @@ export class KeyspaceIndex<K, Query, QueryRet, Terms = readonly Term[], Exact = 
    * Counts entries on their leaders, with the guarantees of `list`.
    *
    * @param options - The terms to select. Default: all keys that have the index's fields.
-   * @returns The number of keys.
+   * @returns The number of entries: one per key, or with an `{ each }` field one per selected element.
    * @throws As `list`.
    */
   count(options?: IndexRangeOptions<Terms>): Promise<number>;

@@ -1,4 +1,5 @@
 /** A client's counterpart of `KeyspaceService`. */
+
 import type { ShardInformation } from "../../admin/types.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
@@ -7,6 +8,7 @@ import {
   type IndexDefinition,
   type UniqueStage,
 } from "../../base/indexes/definition.ts";
+import { hasEach } from "../../base/indexes/fields.ts";
 import {
   type CallSettings,
   callError,
@@ -57,6 +59,8 @@ export class ClientKeyspaces extends KeyspaceAccess {
   }
 
   async addIndexes(name: string, definitions: readonly IndexDefinition[]): Promise<void> {
+    // A member of 0.5.0 would call the declaration invalid.
+    if (definitions.some(hasEach)) await this.indexes.checkDeclarable(name, definitions);
     const indexes = declarationsOf(definitions);
     const request: AddIndexesRequest = { type: "addIndexes", name, indexes };
     await this.askMember(request, OPEN_TIMEOUT_MS);

@@ -10,8 +10,13 @@ import {
   isSameIndex,
   type StoredIndex,
 } from "../../base/indexes/definition.ts";
-import { describeFields } from "../../base/indexes/fields.ts";
-import { hasPaths, PATHS_ALLOWED, TERMS_ALLOWED } from "../../base/indexes/terms.ts";
+import { describeFields, hasEach } from "../../base/indexes/fields.ts";
+import {
+  ELEMENTS_ALLOWED,
+  hasPaths,
+  PATHS_ALLOWED,
+  TERMS_ALLOWED,
+} from "../../base/indexes/terms.ts";
 import { type CallSettings, DEFAULT_CALL } from "../../calls/call.ts";
 import {
   changeIndexes,
@@ -20,6 +25,7 @@ import {
   isConfirmed,
 } from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
+import { ELEMENT_INDEXES_LEVEL } from "../../cluster/placement/feature-level.ts";
 import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import type { IndexedReply } from "../../shard/protocol/requests.ts";
@@ -81,9 +87,15 @@ export class DeclaredIndexes {
 
   /**
    * Fails as the directory would, so that a refused declaration leaves the running module bound.
-   * @throws `INDEX_CONFLICT`, or `INVALID_OPTION` for too many indexes
+   * Otherwise enables the feature level that the indexes need.
+   * @throws `INDEX_CONFLICT`, `UPGRADE_REQUIRED`, or `INVALID_OPTION` for too many indexes
    */
   async checkDeclarable(name: string, indexes: readonly IndexDefinition[]): Promise<void> {
+    await this.checkFits(name, indexes);
+    if (indexes.some(hasEach)) await this.context.core.features.require(ELEMENT_INDEXES_LEVEL);
+  }
+
+  private async checkFits(name: string, indexes: readonly IndexDefinition[]): Promise<void> {
     const { context } = this;
     const known = context.entryIfAny(name);
     if (known !== undefined && hasAll(known, indexes)) return;
@@ -164,7 +176,10 @@ export class DeclaredIndexes {
     return null;
   }
 
-  /** Enforces the unique indexes that a restore has added. Duplicates in the backup only warn. */
+  /**
+   * Enforces the unique indexes that a restore has added. Duplicates in the backup only warn, as do
+   * values that an `{ each }` field cannot hold.
+   */
   async completeRestored(name: string): Promise<void> {
     const { context } = this;
     const keyspace = context.entry(name);
@@ -173,6 +188,8 @@ export class DeclaredIndexes {
       const violation = await this.endStages(name, index, outcome);
       if (violation !== null) context.core.emitWarning(violation);
     }
+    for (const index of indexesOf(keyspace).indexes.filter(hasEach))
+      await this.warnOfInvalidKeys(keyspace, index);
   }
 
   /** Finds the index for a read. @throws `NO_SUCH_INDEX`, `INDEX_CONFLICT` or `INVALID_OPTION` */
@@ -221,7 +238,14 @@ export class DeclaredIndexes {
   private async describe(keyspace: KeyspaceEntry, index: StoredIndex): Promise<IndexStatus> {
     const { name, fields, unique } = index;
     const { progress } = await this.context.listing.build(keyspace, index);
-    const status = { name, fields: [...fields], unique, progress, isReady: false, ...NONE_OMITTED };
+    const status = {
+      name,
+      fields: structuredClone(fields),
+      unique,
+      progress,
+      isReady: false,
+      ...NONE_OMITTED,
+    };
     if (progress < 1) return status;
     const examine = async () => ({
       ...status,
@@ -288,12 +312,13 @@ export class DeclaredIndexes {
   private async warnOfInvalidKeys(keyspace: KeyspaceEntry, index: StoredIndex): Promise<void> {
     const omitted = await this.omitted(keyspace, index).catch(() => NONE_OMITTED);
     if (omitted.invalid === 0) return;
+    const rules = [TERMS_ALLOWED, PATHS_ALLOWED, ...(hasEach(index) ? [ELEMENTS_ALLOWED] : [])];
     const hasUpgrade = this.context.upgrades.hasAny(keyspace.name);
     const orUpgrade = hasUpgrade ? ", or the model's upgrade fails on the value" : "";
     const message =
       `the index ${index.name} of keyspace ${keyspace.name} omits ${omitted.invalid} of its keys, ` +
       `such as ${describeKey(omitted.invalidKeys[0])}, because one of the fields ${describeFields(index.fields)} ` +
-      `is not a term or cannot be reached${orUpgrade}. ${TERMS_ALLOWED}. ${PATHS_ALLOWED}. Correct or delete these values; listIndexes names them`;
+      `is not a term, is too long or cannot be reached${orUpgrade}. ${rules.join(". ")}. Correct or delete these values; listIndexes names them`;
     const details = { keyspace: keyspace.name, index: index.name };
     this.context.core.emitWarning(new RaftKVError("INVALID_TERM", message, details));
   }

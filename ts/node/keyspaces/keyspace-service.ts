@@ -1,4 +1,5 @@
 /** The service that `RaftKV.init` starts. */
+
 import { randomUUID } from "node:crypto";
 import { coordinatorOf } from "../../admin/backup/leaders.ts";
 import { PointScheduler } from "../../admin/backup/point-scheduler.ts";
@@ -8,6 +9,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { checkElectionTimeout, pickOverrides } from "../../base/group-overrides.ts";
 import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
+import { hasEach } from "../../base/indexes/fields.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import {
@@ -226,6 +228,7 @@ export class KeyspaceService extends KeyspaceAccess {
       const message = `keyspace ${name} belongs to the part ${kind}, whose values are internal. Only stores and your own modules can have indexes`;
       throw new RaftKVError("INVALID_OPTION", message, { keyspace: name });
     }
+    if (indexes.some(hasEach)) await this.indexes.checkDeclarable(name, indexes);
     await this.directory({ type: "addIndexes", name, indexes });
   }
 

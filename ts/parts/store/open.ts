@@ -5,6 +5,7 @@ import { checkArguments, invalidOption, isPlainObject } from "../../base/validat
 import type {
   FieldOf,
   IndexDeclarations,
+  IndexField,
   NodeOptions,
   Policy,
   RaftKVFunctions,
@@ -21,7 +22,7 @@ const OWN_OPTIONS = ["name", "localReads", "ordered", "indexes"];
 
 /** Options of {@link openStore}: either `kv`, or the options of a new node. */
 // biome-ignore lint/suspicious/noExplicitAny: Plain `StoreOptions` must suit a store of any type.
-export interface StoreOptions<Field extends string = any> extends NodeOptions {
+export interface StoreOptions<Field extends IndexField = any> extends NodeOptions {
   /** The name of the keyspace that holds the data. Default: `"store"`. */
   readonly name?: string | undefined;
   /** When shards split and merge. Default: `SplitMergePolicy.automatic`. */

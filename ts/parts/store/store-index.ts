@@ -109,7 +109,7 @@ export class StoreIndex<Value = unknown, Terms = readonly Term[]> {
    * Counts entries on their leaders.
    *
    * @param options - The terms to select. Default: all keys that have the index's fields.
-   * @returns The number of keys.
+   * @returns The number of entries: one per key, or with an `{ each }` field one per selected element.
    */
   count(options?: IndexRangeOptions<Terms>): Promise<number>;
   count(...args: unknown[]): Promise<number> {

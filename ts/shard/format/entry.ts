@@ -10,7 +10,7 @@ import { encodeValue } from "../../base/codec/value.ts";
 import { Writer, writeByte, writeBytes, writeVarint } from "../../base/codec/writer.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
-import { pathOf } from "../../base/indexes/fields.ts";
+import { pathOf, positionOfEach } from "../../base/indexes/fields.ts";
 import { ENTRY_BYTES_MAX, UNFRAGMENTED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { EncodedResult, Refusal, type Result } from "../../replica/machine/machine.ts";
@@ -580,12 +580,20 @@ function readPart(r: Reader): Uint8Array {
   return bytes;
 }
 
+/** Precedes the position of an index's `{ each }` field. */
+const EACH_FOLLOWS = 0;
+
 /** Property names are encoded as in values, so that replicas can compare their bytes. */
 function writeIndexSet(w: Writer, { version, indexes }: IndexSet): void {
   writeVarint(w, version);
   for (const { number, unique, fields } of indexes) {
     writeVarint(w, number);
     writeVarint(w, unique ? 1 : 0);
+    const each = positionOfEach({ fields });
+    if (each >= 0) {
+      writeVarint(w, EACH_FOLLOWS);
+      writeVarint(w, each);
+    }
     writeVarint(w, fields.length);
     for (const path of fields.map(pathOf)) {
       writeVarint(w, path.length);

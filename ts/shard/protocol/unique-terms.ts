@@ -7,7 +7,7 @@ import type { Key } from "../../base/codec/key.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeOwner } from "../module/describe-key.ts";
 
-/** An index's number and a value's encoded terms in it, as one string that can be a `Map` key. */
+/** An index's number and the encoded terms of an entry in it, as one string that can be a `Map` key. */
 export type UniqueTerm = string;
 
 /** A term that a write gives to a key. */
@@ -64,6 +64,16 @@ export interface QuietTime {
 
 export function uniqueTerm(index: number, terms: string): UniqueTerm {
   return `${index}:${terms}`;
+}
+
+/** The terms that are not among `others`, in linear time. A key can have thousands. */
+export function termsWithout(
+  terms: readonly UniqueTerm[],
+  others: readonly UniqueTerm[],
+): UniqueTerm[] {
+  if (others.length <= 1) return terms.filter((term) => term !== others[0]);
+  const excluded = new Set(others);
+  return terms.filter((term) => !excluded.has(term));
 }
 
 /** The inverse of `uniqueTerm`. */

@@ -12,6 +12,9 @@ const STEP_KEYS: usize = if cfg!(test) { 40 } else { 2048 };
 /// A step also ends once its keys and values reach this size, since evicted ones are read.
 const STEP_BYTES: usize = 4 * 1024 * 1024;
 
+/// A step also ends once it has added this many entries to indexes with an `{ each }` field.
+const STEP_ELEMENTS: usize = if cfg!(test) { 60 } else { 32 * 1024 };
+
 impl Table {
     /// The index in key order, if there is one, and then the declared indexes.
     pub(crate) fn indexes(&self) -> impl Iterator<Item = &OrderedIndex> {
@@ -68,11 +71,18 @@ impl Table {
         declared.define(set, hasher);
         let progress = declared.indexes.iter().map(|it| it.indexed_below);
         let from = progress.min().unwrap_or(HASH_SPACE);
-        let (records, below) = self.next_step(from);
+        let (records, mut below) = self.next_step(from);
         let is_behind = |index: &OrderedIndex| index.indexed_below == from;
-        for record in &records {
-            let key = (record.hash.hash, &record.key[..]);
-            declared.update(key, [None, Some(&record.value)], is_behind);
+        let mut elements = 0;
+        for same_hash in records.chunk_by(|a, b| a.hash.hash == b.hash.hash) {
+            if elements >= STEP_ELEMENTS {
+                below = same_hash[0].hash.hash;
+                break;
+            }
+            for record in same_hash {
+                let key = (record.hash.hash, &record.key[..]);
+                elements += declared.update(key, [None, Some(&record.value)], is_behind);
+            }
         }
         for index in declared.indexes.iter_mut().filter(|it| is_behind(it)) {
             index.indexed_below = below;

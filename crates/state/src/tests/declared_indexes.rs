@@ -1,7 +1,7 @@
 //! Declared indexes, compared with a scan of the values through builds, snapshots, eviction and
 //! range transfers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proptest::collection::vec;
@@ -22,13 +22,61 @@ use super::snapshots::snapshot;
 const KEYS: u16 = 300;
 /// The encoded names of the two fields, "a" and "b".
 const NAMES: [[u8; 2]; 2] = [[0x81, b'a'], [0x81, b'b']];
-/// The fields of an index, by its number.
-const FIELDS: [&[usize]; 3] = [&[0], &[1, 0], &[1]];
+/// The fields of an index and the position of its `{ each }` field, by its number.
+const FIELDS: [(&[usize], Option<usize>); 5] = [
+    (&[0], None),
+    (&[1, 0], Some(1)),
+    (&[1, 0], None),
+    (&[0], Some(0)),
+    (&[1], None),
+];
 
 /// A field's content: a small number, which is its own encoding, or one of the following.
 type Field = u8;
 const MISSING: Field = 8;
 const INVALID: Field = 9;
+/// The first of the fields that stand for [`ARRAYS`], which are in index order.
+const ARRAY: Field = 10;
+const ARRAYS: [&[Field]; 5] = [&[], &[1, 2, 3], &[2, 2], &[3, 7, 2, 0, 3], &[4, INVALID]];
+const LAST: Field = ARRAY + 4;
+
+fn elements(field: &Field) -> &[Field] {
+    match field.checked_sub(ARRAY) {
+        Some(nth) => ARRAYS[usize::from(nth)],
+        None => std::slice::from_ref(field),
+    }
+}
+
+fn encode(field: Field) -> Vec<u8> {
+    match field {
+        INVALID => vec![0x50, 0x51],
+        ARRAY.. => {
+            let items = elements(&field);
+            let head = [0x4e, items.len() as u8].into_iter();
+            head.chain(items.iter().copied().flat_map(encode)).collect()
+        }
+        number => vec![number],
+    }
+}
+
+/// The terms of a value's entries in an index, with repeats.
+fn terms_of(index: u32, fields: [Field; 2]) -> Vec<Vec<Field>> {
+    let (names, each) = fields_of(index);
+    let terms: Vec<Field> = names.iter().map(|at| fields[*at]).collect();
+    if terms.contains(&MISSING) {
+        return Vec::new();
+    }
+    let each_entry = |at: usize| {
+        let with = |element: &Field| [&terms[..at], &[*element], &terms[at + 1..]].concat();
+        elements(&terms[at]).iter().map(with).collect()
+    };
+    let entries = each.map_or_else(|| vec![terms.clone()], each_entry);
+    let mut leaves = entries.iter().flatten().flat_map(elements);
+    match leaves.any(|it| *it == INVALID) {
+        true => vec![vec![Field::MAX]],
+        false => entries,
+    }
+}
 
 fn key(number: u16) -> Vec<u8> {
     Key::Number(number.into()).encode()
@@ -45,10 +93,8 @@ fn write(shard: &mut Shard, number: u16, fields: Option<[Field; 2]>) {
     };
     let mut object = vec![0x50];
     for (name, field) in NAMES.iter().zip(fields) {
-        match field {
-            MISSING => {}
-            INVALID => object.extend(name.iter().chain(&[0x50, 0x51])),
-            number => object.extend(name.iter().chain(&[number])),
+        if field != MISSING {
+            object.extend(name.iter().chain(&encode(field)));
         }
     }
     object.push(0x51);
@@ -73,7 +119,7 @@ fn index_step(shard: &mut Shard, set: &IndexSet) {
     shard.apply(1, &entry.encode().unwrap()).unwrap();
 }
 
-fn fields_of(index: u32) -> &'static [usize] {
+fn fields_of(index: u32) -> (&'static [usize], Option<usize>) {
     FIELDS[index as usize % FIELDS.len()]
 }
 
@@ -123,7 +169,7 @@ enum Event {
 
 fn event() -> impl Strategy<Value = Event> {
     let writes = || {
-        let fields = prop::option::weighted(0.75, [0..=INVALID, 0..=INVALID]);
+        let fields = prop::option::weighted(0.75, [0..=LAST, 0..=LAST]);
         (0..KEYS, 1..80_u16, fields).prop_map(|(from, count, fields)| Writes {
             from,
             count,
@@ -159,11 +205,13 @@ impl Scenario {
             Event::Write(writes) => self.write(writes, &mut []),
             Event::AddIndex => {
                 let number = self.next_version();
-                let fields = fields_of(number).iter().map(|at| vec![NAMES[*at].to_vec()]);
+                let (names, each) = fields_of(number);
+                let fields = names.iter().map(|at| vec![NAMES[*at].to_vec()]);
                 self.set.indexes.push(Arc::new(IndexDefinition {
                     number,
                     is_unique: false,
                     fields: fields.collect(),
+                    each,
                 }));
             }
             Event::DropIndex(_) if self.set.indexes.is_empty() => {}
@@ -238,19 +286,12 @@ impl Scenario {
 
     fn check(&self, shard: &Shard) {
         for (index, indexed_below) in shard.declared_indexes() {
-            let entry = |(number, fields): (&u16, &[Field; 2])| {
-                let terms: Vec<Field> = fields_of(index).iter().map(|at| fields[*at]).collect();
-                let is_indexed =
-                    !terms.contains(&MISSING) && shard.seek_owned(&key(*number)).is_some();
-                let terms = if terms.contains(&INVALID) {
-                    vec![INVALID]
-                } else {
-                    terms
-                };
-                is_indexed.then_some((terms, *number))
-            };
-            let mut entries: Vec<_> = self.model.iter().filter_map(entry).collect();
-            entries.sort();
+            let mut entries = BTreeSet::new();
+            for (number, fields) in &self.model {
+                if shard.seek_owned(&key(*number)).is_some() {
+                    entries.extend(terms_of(index, *fields).into_iter().map(|it| (it, *number)));
+                }
+            }
             let keys = entries.into_iter().map(|(_, number)| key(number)).collect();
             assert_eq!(
                 list(shard, index),
@@ -258,6 +299,29 @@ impl Scenario {
             );
         }
     }
+}
+
+#[test]
+fn a_step_ends_after_a_number_of_elements() {
+    let steps = |each| {
+        let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
+        (0..40).for_each(|number| write(&mut shard, number, Some([ARRAY + 3, MISSING])));
+        let index = IndexDefinition {
+            number: 1,
+            is_unique: false,
+            fields: vec![vec![NAMES[0].to_vec()]],
+            each,
+        };
+        let set = IndexSet {
+            version: 1,
+            indexes: vec![Arc::new(index)],
+        };
+        (1..9).find_map(|step| {
+            index_step(&mut shard, &set);
+            Some((step, list(&shard, 1)?.len()))
+        })
+    };
+    assert_eq!([None, Some(0)].map(steps), [Some((1, 40)), Some((3, 160))]);
 }
 
 proptest! {
@@ -273,7 +337,7 @@ proptest! {
             former_set: IndexSet::default(),
             transfers: 0,
         };
-        let fill = Event::Write(Writes { from: 0, count: KEYS / 2, fields: Some([1, 2]) });
+        let fill = Event::Write(Writes { from: 0, count: KEYS / 2, fields: Some([ARRAY + 1, 2]) });
         for event in [Event::AddIndex, Event::Step, fill, Event::AddIndex].iter().chain(&events) {
             scenario.run(event);
         }

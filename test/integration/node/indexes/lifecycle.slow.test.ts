@@ -7,7 +7,7 @@ import { LocalShards } from "../../../../ts/node/keyspaces/local-shards.ts";
 import { Leadership } from "../../../../ts/shard/leader/leadership.ts";
 import { newClient } from "../../clients/members.ts";
 import { range } from "../listing/support.ts";
-import { startCluster } from "../support/cluster.ts";
+import { freeAddresses, startCluster } from "../support/cluster.ts";
 import { coreOf } from "../support/internals.ts";
 import { mapModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
@@ -127,6 +127,36 @@ it("follows changes to evicted keys, also on a replica that received a snapshot"
   await first.kv.setKeyspaceOptions("map", { replicas: 2 });
   await eventually("two voters", async () => (await map.shards())[0]?.members.length === 2);
   await eventually("equal replicas", async () => (await first.fleet.admin.verify()).verified);
+});
+
+it("keeps an entry per element through eviction, a snapshot transfer and a restart", async () => {
+  const options = { ...BUFFERED, memory: 16 * 2 ** 20, dataDir: scratchDirectory() };
+  const [listen, other] = await freeAddresses(2);
+  const first = await openNode({ ...options, listen });
+  const indexes = { tag: [{ each: "tags" }] };
+  const map = await openIndexed(first, indexes, ONE_SHARD);
+  const tag = (keys: number[], from: number) =>
+    Promise.all(keys.map((key) => map.command(key, { set: { tags: range(from, from + 100) } })));
+  await tag(range(0, 2_000), 0);
+  await eventually("eviction", () => coreOf(first).engine.statistics().shardBytes < 8 * 2 ** 20);
+  await tag(range(0, 100), 50);
+  await Promise.all(range(100, 200).map((key) => map.command(key, "unset")));
+  const check = async (index: ReturnType<typeof map.index>) => {
+    expect(await index.count({ retry: 30 })).toBe(190_000);
+    expect(await keysIn(index, { start: [49], end: [51] })).toEqual([
+      ...[...range(200, 2_000), ...range(0, 100), ...range(200, 2_000)],
+    ]);
+    expect(await keysIn(index, { prefix: [149], reverse: true })).toEqual(range(0, 100).reverse());
+  };
+  await check(map.index("tag"));
+  await first.close();
+
+  const again = await openNode({ ...options, listen });
+  await check((await openIndexed(again, indexes, ONE_SHARD)).index("tag"));
+  const joining = { ...options, dataDir: scratchDirectory(), listen: other, seeds: [listen!] };
+  const copy = await openIndexed(await openNode(joining), indexes, ONE_SHARD);
+  await eventually("two voters", async () => (await copy.shards())[0]?.members.length === 2);
+  await eventually("equal replicas", async () => (await again.fleet.admin.verify()).verified);
 });
 
 it("keeps an index until it is dropped, so that two releases can run side by side", async () => {

@@ -91,6 +91,10 @@ it("names the mistake in a declaration or a selector", async () => {
     [{ other: ["logins[0].email"] }, /without brackets/],
     [{ other: { fields: ["tags[]"], unique: true } }, /without brackets/],
     [{ other: ["a", "a"] }, /twice/],
+    [{ other: [{ each: "a" }, { each: "b" }] }, /several \{ each \} fields/],
+    [{ other: [{ eahc: "a" }] }, /Did you mean "each"/],
+    [{ other: [{ each: ["a"] }] }, /a property name or a path/],
+    [{ other: [{ each: "items[].sku" }] }, /without brackets/],
     [{ other: { fields: ["a"], uniqe: true } }, /Did you mean "unique"/],
   ] as const)
     await fails(openIndexed(node, indexes as never), "INVALID_OPTION", message);

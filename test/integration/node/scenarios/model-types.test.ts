@@ -202,6 +202,45 @@ it("a typed store's indexes name its fields", () => {
   expectTypeOf<FieldOf<User>>().toEqualTypeOf<"email" | "address.city">();
 });
 
+it("an { each } field names a path through a collection, and has the type of its elements", () => {
+  type Item = { sku: number; codes: readonly bigint[]; part: { name: string } };
+  type Order = { tenant: string; tags?: string[]; days: Set<Date>; items: Item[]; raw: Uint8Array };
+  expectTypeOf<Exclude<FieldOf<Order>, string>["each"]>().toEqualTypeOf<
+    "tags" | "days" | "items.sku" | "items.codes" | "items.part.name"
+  >();
+  const base = { initial: () => ({}) as Order, commands: {} };
+  // @ts-expect-error: a misspelt field
+  defineModel({ ...base, indexes: { wrong: [{ each: "items.skew" }] } });
+  // @ts-expect-error: no collection
+  defineModel({ ...base, indexes: { wrong: [{ each: "tenant" }] } });
+  // @ts-expect-error: the elements are objects
+  defineModel({ ...base, indexes: { wrong: [{ each: "items" }] } });
+  const Orders = defineModel({
+    ...base,
+    indexes: {
+      tag: ["tenant", { each: "tags" }],
+      code: { fields: [{ each: "items.codes" }], unique: true },
+    },
+  });
+  void (async (kv: RaftKVFunctions) => {
+    const orders = await kv.openKeyspace("orders", Orders, {
+      indexes: { day: [{ each: "days" }] },
+    });
+    orders.index("tag").list({ prefix: ["acme", "vip"] });
+    orders.index("code").get(7n);
+    orders.index("day").count({ start: [new Date()] });
+    // @ts-expect-error: the array instead of an element
+    orders.index("tag").list({ prefix: ["acme", ["vip"]] });
+    // @ts-expect-error: a term of another type
+    orders.index("code").get(7);
+    // @ts-expect-error: a term of another type
+    orders.index("day").count({ start: ["monday"] });
+    openStore<Order>({ indexes: { sku: [{ each: "items.sku" }] } });
+    // @ts-expect-error: a misspelt field
+    openStore<Order>({ indexes: { tag: [{ each: "tag" }] } });
+  });
+});
+
 it("a model's functions cannot be async", () => {
   const initial = () => ({ n: 0 });
   // @ts-expect-error: a command

@@ -11,6 +11,7 @@ import {
 import {
   FINDING,
   type TermInsertion,
+  termsWithout,
   type UniqueTerm,
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
@@ -21,6 +22,8 @@ import { findDuplicates } from "./term-changes.ts";
 
 /** The longest that a request holds its keys for the check of its terms. */
 const CHECK_MS_MAX = 1_000;
+/** Added to that for each term, since a repetition would have as many. */
+const INSERTION_MS = 1;
 
 const NO_TERMS: RelayedTerms = {};
 
@@ -44,7 +47,7 @@ export function reserveTerms(
     if (key.terms === null) return [];
     const { committed, staged, passed } = key.terms;
     const changes = termChanges.get(key);
-    const lost = isShared ? [] : committed.filter((term) => !staged.includes(term));
+    const lost = isShared ? [] : termsWithout(committed, staged);
     losses.set(keyIdentity(key.key as Key), changes === undefined ? lost : committed);
     const earlier = duplicates
       ? (changes ?? []).flatMap(({ after }) => after.map(({ term }) => term))
@@ -52,7 +55,7 @@ export function reserveTerms(
     return unique.insertionsOf(
       key.cached,
       committed,
-      isShared ? new Set([...earlier, ...staged]) : staged,
+      isShared ? [...new Set([...earlier, ...staged])] : staged,
     );
   });
   hold.reservation = unique.reserve(writer, insertions, losses);
@@ -94,7 +97,8 @@ async function failureOfInsertions(
   insertions: readonly TermInsertion[],
   judge: (taken: readonly TermInsertion[]) => TransactionReply | undefined,
 ): Promise<TransactionReply | null> {
-  const findings = await within(unique.probe(writer, insertions), CHECK_MS_MAX, undefined);
+  const waitMs = CHECK_MS_MAX + INSERTION_MS * insertions.length;
+  const findings = await within(unique.probe(writer, insertions), waitMs, undefined);
   if (findings === ENDED) return retryFor("moved");
   const failure = judge(insertions.filter((_, at) => findings[at] === FINDING.taken));
   if (failure !== undefined) return failure;

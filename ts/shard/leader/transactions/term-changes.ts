@@ -82,9 +82,10 @@ export function findDuplicates(
       return { change, previous: holdingsOf(change).assign(change.key, terms) };
     });
     const duplicate = applied
-      .flatMap(({ change, previous }) =>
-        change.after.filter(({ term }) => !previous.includes(term)),
-      )
+      .flatMap(({ change, previous }) => {
+        const kept = new Set(previous);
+        return change.after.filter(({ term }) => !kept.has(term));
+      })
       .find((insertion) => holdingsOf(insertion).count(insertion.term) > 1);
     if (duplicate === undefined) continue;
     duplicates.push([place, duplicate]);

@@ -12,6 +12,7 @@ import {
   FINDING,
   type Finding,
   type TermInsertion,
+  termsWithout,
   type UniqueTerm,
   uniqueUnchecked,
   uniqueViolation,
@@ -152,7 +153,7 @@ export class CheckedBatches {
   /** Like `changed`, in a step that takes effect as a whole, so that its keys may swap terms. */
   replaced(key: CachedKey, before: readonly UniqueTerm[], value: unknown): void {
     const after = this.context.unique.termsOf(value);
-    const lost = before.filter((term) => !after.includes(term));
+    const lost = termsWithout(before, after);
     this.losses.set(keyIdentity(key.key as Key), lost);
     this.changed(key, before, value);
   }

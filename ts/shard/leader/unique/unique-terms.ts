@@ -15,6 +15,7 @@ import {
   type ProbeRequest,
   partsOf,
   type TermInsertion,
+  termsWithout,
   type UniqueTerm,
   uniqueTerm,
 } from "../../protocol/unique-terms.ts";
@@ -154,12 +155,12 @@ export class UniqueTerms {
   insertionsOf(
     { key, hash }: Pick<ShardEntry, "key" | "hash">,
     before: readonly UniqueTerm[],
-    after: Iterable<UniqueTerm>,
+    after: readonly UniqueTerm[],
   ): TermInsertion[] {
     const insertions: TermInsertion[] = [];
     const { keyspace } = this.context;
-    for (const term of after) {
-      const index = before.includes(term) ? undefined : this.readers.get(partsOf(term)[0])?.index;
+    for (const term of termsWithout(after, before)) {
+      const index = this.readers.get(partsOf(term)[0])?.index;
       if (index !== undefined)
         insertions.push({ keyspace, index: index.name, term, key: key as Key, hash });
     }

@@ -9,7 +9,7 @@ import {
 import type { Json, KeysView } from "../../../admin/types.ts";
 import { pause } from "../../../base/flow/deadline.ts";
 import { DUPLICATES_MAX, KEYS_PER_DUPLICATE_MAX } from "../../../base/indexes/definition.ts";
-import { describeFields } from "../../../base/indexes/fields.ts";
+import { describeFields, type IndexField, parseField } from "../../../base/indexes/fields.ts";
 import { LIST_ENTRIES_MAX } from "../../../base/limits.ts";
 import { type Action, runAction } from "../actions.ts";
 import { type CliCommand, EXIT, type ExitCode, type Invocation, UsageError } from "../command.ts";
@@ -49,7 +49,7 @@ export const index: CliCommand = {
     "list [KEYSPACE] shows the indexes and the progress of their builds. status KEYSPACE INDEX also names keys that the index omits.",
     "query KEYSPACE INDEX [TERM]... prints the keys whose first fields have these terms, one per line. --start and --end bound the next field. count takes the same selection.",
     'A TERM is written like a key: JSON, or a plain word for a string. The string 5 is \'"5"\', and a date is \'{"$date":"2026-11-25"}\'.',
-    "add KEYSPACE INDEX FIELD... builds an index on fields such as owner or address.city, and waits for it. The build continues after Ctrl-C. drop KEYSPACE INDEX removes one.",
+    "add KEYSPACE INDEX FIELD... builds an index on fields such as owner or address.city, and waits for it. With each:tags or each:items.sku, a key has an entry per array element. The build continues after Ctrl-C. drop KEYSPACE INDEX removes one.",
   ].join("\n\n"),
   options: {
     start: { type: "string", help: "TERM: the lowest term of the next field" },
@@ -126,7 +126,7 @@ function report({ screen, json }: Invocation, details: IndexDetails): ExitCode {
   if (invalid === 0) return code;
   screen.line(
     `The index omits ${pluralize(invalid, "key")}, because a field holds something that cannot ` +
-      "be a term, such as an object. Correct or delete these:",
+      "be a term, such as an object, or has too many elements. Correct or delete these:",
   );
   for (const key of invalidKeys) screen.line(keyAsWord(key));
   if (invalid > invalidKeys.length) screen.line(`and ${count(invalid - invalidKeys.length)} more`);
@@ -282,11 +282,13 @@ async function showProgress(
 }
 
 /** Fields may also be separated by commas, as `index list` prints them. @throws UsageError */
-function readFields(words: readonly string[]): string[] {
+function readFields(words: readonly string[]): IndexField[] {
   const fields = words.flatMap((word) => word.split(",")).map((field) => field.trim());
-  const odd = fields.find((field) => /^[["'“‘]|[\]"'”’]$/.test(field));
-  if (odd === undefined) return fields.filter((field) => field !== "");
-  throw new UsageError(`write each field as a plain word, such as tenant address.city, not ${odd}`);
+  const odd = fields.find((field) => /^[[{"'“‘]|[\]}"'”’]$/.test(field));
+  if (odd === undefined) return fields.filter((field) => field !== "").map(parseField);
+  throw new UsageError(
+    `write each field as a plain word, such as tenant address.city each:tags, not ${odd}`,
+  );
 }
 
 async function dropIndex(

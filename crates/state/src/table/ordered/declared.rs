@@ -8,17 +8,18 @@ use crate::table::Value;
 use super::OrderedIndex;
 use super::fields::EncodedValue;
 use super::key::ordered_key;
-use super::terms::{INVALID, read_terms};
+use super::terms::Terms;
 
 /// One ordered index per definition. Its *entries* are a value's terms followed by the ordered key.
-/// Cloning is cheap.
+/// With an `{ each }` field, a key has one for each distinct element. Cloning is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeclaredIndexes {
     definitions: IndexSet,
     /// In the order of the definitions.
     pub(crate) indexes: Vec<OrderedIndex>,
-    /// Scratch buffers for the entries before and after a change.
-    entries: [Vec<u8>; 2],
+    /// Scratch buffers for the terms before and after a change, and for one entry.
+    terms: [Terms; 2],
+    entry: Vec<u8>,
 }
 
 impl DeclaredIndexes {
@@ -42,52 +43,65 @@ impl DeclaredIndexes {
     }
 
     /// Tracks a change of a key's value in the indexes that `is_selected` accepts. `None` means that
-    /// the key does not exist.
+    /// the key does not exist. Returns the new value's entries in changed `{ each }` indexes.
     pub(crate) fn update(
         &mut self,
         (hash, key): (u32, &[u8]),
         values: [Option<&Value>; 2],
         is_selected: impl Fn(&OrderedIndex) -> bool,
-    ) {
+    ) -> usize {
         let values = values.map(|value| value.map(EncodedValue::of).unwrap_or_default());
-        let mut ordered = None;
+        let ([before, after], entry) = (&mut self.terms, &mut self.entry);
+        let (mut ordered, mut elements) = (None, 0);
         let indexes = self.indexes.iter_mut().zip(&self.definitions.indexes);
         for (index, definition) in indexes.filter(|(index, _)| is_selected(index)) {
-            let [before, after] = &mut self.entries;
-            read_terms(before, &values[0], definition);
-            read_terms(after, &values[1], definition);
-            if before == after {
+            before.read(&values[0], definition);
+            after.read(&values[1], definition);
+            if before.is_same(after) {
                 continue;
             }
             let Some(ordered) = ordered.get_or_insert_with(|| ordered_key(key)) else {
-                return;
+                break;
             };
-            if !before.is_empty() {
-                before.extend_from_slice(ordered);
-                index.remove_entry(hash, before);
+            before.sort();
+            after.sort();
+            for terms in before.without(after) {
+                index.remove_entry(hash, join(entry, terms, ordered));
             }
-            if !after.is_empty() {
-                after.extend_from_slice(ordered);
-                index.insert_entry(hash, after);
+            for terms in after.without(before) {
+                index.insert_entry(hash, join(entry, terms, ordered));
             }
+            elements += definition.each.map_or(0, |_| after.len());
         }
+        self.terms.iter_mut().for_each(Terms::clear);
+        elements
     }
 
     /// Whether only the host may replace `before` with `after`: it rejects a field that cannot be a
-    /// term, and claims new terms in a unique index.
+    /// term or has too many elements, and claims new terms in a unique index.
     pub(crate) fn needs_host(&mut self, before: Option<&Value>, after: &[u8]) -> bool {
         let before = before.map(EncodedValue::of).unwrap_or_default();
         let after = EncodedValue::whole(after);
-        let [old, new] = &mut self.entries;
-        self.definitions.indexes.iter().any(|definition| {
-            read_terms(new, &after, definition);
-            if *new == [INVALID] {
+        let [old, new] = &mut self.terms;
+        let needs_host = self.definitions.indexes.iter().any(|definition| {
+            new.read(&after, definition);
+            if new.is_invalid() {
                 return true;
             }
-            definition.is_unique && !new.is_empty() && {
-                read_terms(old, &before, definition);
-                old != new
+            definition.is_unique && new.len() > 0 && {
+                old.read(&before, definition);
+                old.sort();
+                new.sort();
+                new.without(old).next().is_some()
             }
-        })
+        });
+        self.terms.iter_mut().for_each(Terms::clear);
+        needs_host
     }
+}
+
+fn join<'a>(entry: &'a mut Vec<u8>, terms: &[u8], ordered_key: &[u8]) -> &'a [u8] {
+    terms.clone_into(entry);
+    entry.extend_from_slice(ordered_key);
+    entry
 }

@@ -63,7 +63,12 @@ impl<'a> EncodedValue<'a> {
         (self.tag(at)? != host::UNDEFINED).then_some(at)
     }
 
-    fn property(&self, object: usize, name: &[u8]) -> Option<usize> {
+    /// The position of the value, if it is a plain object.
+    pub(super) fn record(&self) -> Option<usize> {
+        (self.tag(self.root)? == host::OBJECT).then_some(self.root)
+    }
+
+    pub(super) fn property(&self, object: usize, name: &[u8]) -> Option<usize> {
         let mut at = (self.tag(object)? == host::OBJECT).then_some(object + 1)?;
         while self.tag(at)? != host::END {
             let value = self.end(at)?;
@@ -117,7 +122,7 @@ impl<'a> EncodedValue<'a> {
     /// Like [`Self::end`], and passes the position of each object in the part to `visit`.
     fn skip(&self, at: usize, depth: usize, visit: &mut impl FnMut(usize)) -> Option<usize> {
         let (tag, next) = (self.tag(at).filter(|_| depth < NESTING_MAX)?, at + 1);
-        if (host::BYTES..=host::BOXED).contains(&tag) && tag != host::END {
+        if is_object(tag) {
             visit(at);
         }
         let sized = |at, unit| self.length(at).map(|(length, at)| at + length * unit);
@@ -157,4 +162,9 @@ impl<'a> EncodedValue<'a> {
             _ => None,
         }
     }
+}
+
+/// Whether a tag starts an object of any kind, as opposed to a primitive or a reference.
+pub(super) fn is_object(tag: u8) -> bool {
+    (host::BYTES..=host::BOXED).contains(&tag) && tag != host::END
 }

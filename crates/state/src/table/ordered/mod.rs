@@ -1,6 +1,7 @@
 //! Ordered indexes: a table's keys in key order, or in the order of their values' fields.
 
 mod declared;
+mod elements;
 mod fields;
 mod gaps;
 mod key;
