@@ -7,6 +7,7 @@ export interface StandardSchema<Input = unknown, Output = Input> {
   readonly "~standard": {
     readonly version: 1;
     readonly vendor: string;
+    /** Returns `{ value }` or `{ issues }`. A promise fails the call. */
     readonly validate: (value: unknown) => unknown;
     readonly types?: { readonly input: Input; readonly output: Output } | undefined;
   };

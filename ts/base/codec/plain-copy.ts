@@ -140,6 +140,49 @@ function copyOfPart(part: unknown): unknown {
   return part instanceof OwnDate ? copyOfDate(part) : copyUnchecked(part as object);
 }
 
+/** The objects and items that `copySmall` visits. This also ends it at a cycle. */
+const SMALL_PARTS_MAX = 1_000;
+let smallPartsLeft = 0;
+
+/**
+ * Copies a small tree of plain objects, arrays and dates, or returns `undefined`. It is several
+ * times as fast as `copyPlain`, because it neither refuses unstorable parts nor keeps shared ones
+ * shared.
+ */
+export function copySmall(value: unknown): unknown {
+  smallPartsLeft = SMALL_PARTS_MAX;
+  return isPrimitive(value) ? value : copySmallObject(value as object);
+}
+
+function copySmallObject(value: object): object | undefined {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  smallPartsLeft -= Array.isArray(value) ? 1 + value.length : 1;
+  if (smallPartsLeft < 0) return undefined;
+  if (prototype === Object.prototype) {
+    const copy: Record<string, unknown> = { ...value };
+    for (const name in copy) {
+      const part = copy[name];
+      if (typeof part !== "object" || part === null) continue;
+      const own = name === "__proto__" ? undefined : copySmallObject(part);
+      if (own === undefined) return undefined;
+      copy[name] = own;
+    }
+    return copy;
+  }
+  if (prototype === Array.prototype && Array.isArray(value)) {
+    const copy: unknown[] = value.slice();
+    for (let at = 0; at < copy.length; at++) {
+      const item = copy[at];
+      if (typeof item !== "object" || item === null) continue;
+      copy[at] = copySmallObject(item);
+      if (copy[at] === undefined) return undefined;
+    }
+    return copy;
+  }
+  const isDate = prototype === OwnDate.prototype || prototype === READ_ONLY_DATE;
+  return isDate ? copyOfDate(value as Date) : undefined;
+}
+
 /** Whether a value that `copyPlain` accepts is deeply frozen and has no getters or dates. */
 export function isConstant(value: unknown): boolean {
   if (isPrimitive(value)) return true;

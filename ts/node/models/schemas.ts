@@ -2,6 +2,7 @@
 
 import { isPromise } from "node:util/types";
 import { isObject, mutableCopy } from "../../base/codec/loan.ts";
+import { copySmall } from "../../base/codec/plain-copy.ts";
 import { copyValue } from "../../base/codec/value.ts";
 import { type CallOutcome, RaftKVError } from "../../base/errors.ts";
 import { copyIssues, isStandardSchema, type StandardSchema } from "../../base/standard-schema.ts";
@@ -88,8 +89,10 @@ export class ValueCheck {
 
   /** The schema gets a copy, because it may fill in defaults or strip fields in place. */
   check(value: unknown, subject: SchemaSubject, name?: string): void {
-    const copy = isObject(value) ? mutableCopy(value) : value;
-    WatchedMap.inspect(() => this.validator.parse(copy, subject, name));
+    const small = copySmall(value);
+    if (small !== undefined) this.validator.parse(small, subject, name);
+    else
+      WatchedMap.inspect(() => this.validator.parse(mutableCopy(value as object), subject, name));
   }
 }
 

@@ -277,7 +277,7 @@ export class ChunkedValue {
 
   /** Applies the chunks captured by another copy of the same value. */
   follow(chunks: readonly ValueChunk[], apply: typeof WatchedMap.follow = WatchedMap.follow): void {
-    forgetCheck(this.root);
+    forgetCheck(this.root as object);
     const rest = this.segments();
     let isOther = false;
     for (const [number, content] of chunks) {

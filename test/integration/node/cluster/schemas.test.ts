@@ -173,3 +173,41 @@ it("a client without the module gets issues, also in a burst, and unparsed resul
     function: "fail",
   });
 });
+
+it("a follower checks a large Map again after another release has changed an entry", async () => {
+  const keyspace = `${name}-stock`;
+  const stock = {
+    // The same version lets followers answer.
+    version: 1,
+    initial: (_key: string) => ({ items: new Map<number, number>() }),
+    commands: {
+      fill({ items }: { items: Map<number, number> }) {
+        for (let at = 0; at < 2_000; at++) items.set(at, 1);
+      },
+      set: ({ items }: { items: Map<number, number> }, left: number) => items.set(0, left).size,
+    },
+    queries: { first: ({ items }: { items: ReadonlyMap<number, number> }) => items.get(0) },
+  };
+  const options = { localReads: true };
+  await Promise.all(
+    cluster.nodes.map(({ kv }) => kv.openKeyspace(keyspace, defineModel(stock), options)),
+  );
+  await cluster.settled();
+  const leader = await cluster.leaderOf(`${keyspace}_0`);
+  const follower = cluster.nodes.find((node) => node !== leader)!;
+  const schema = z.object({ items: z.map(z.number(), z.number().min(0)) });
+  const checked = await follower.kv.openKeyspace(
+    keyspace,
+    defineModel({ ...stock, schema }),
+    options,
+  );
+  const read = () =>
+    checked.query("a", "first", { consistency: "stale" }).catch(({ code }) => code);
+  await leader.kv.command(keyspace, "a", "fill");
+  for (const left of [2, 3, -1]) {
+    await leader.kv.command(keyspace, "a", { set: left });
+    await expect.poll(read, { timeout: 10_000 }).toBe(left < 0 ? "INVALID_VALUE" : left);
+    // A query's first calls get copies.
+    for (let round = 0; round < 1_000 && left === 2; round++) await read();
+  }
+});

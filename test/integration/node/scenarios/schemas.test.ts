@@ -384,3 +384,18 @@ it("the module checker reports values and results that the model's own schemas r
   ]);
   expect(check([{ add: 1 }], ["third"])).toMatchObject([{ kind: "invalid", where: "query" }]);
 });
+
+it("a cached value is checked again after another module has changed it in place", async () => {
+  const { kv } = await openNode();
+  const stock = {
+    initial: (_key: string) => new Map(Array.from({ length: 2_000 }, (_, at) => [at, 1])),
+    commands: { set: (items: Map<number, number>, left: number) => items.set(0, left).size },
+    queries: { first: (items: ReadonlyMap<number, number>) => items.get(0) },
+  };
+  const Checked = defineModel({ ...stock, schema: z.map(z.number(), z.number().min(0)) });
+  const items = (await kv.openKeyspace("stock", Checked)).at("a");
+  for (const left of [1, 2, 3]) await items.set(left);
+  await (await kv.openKeyspace("stock", defineModel(stock))).at("a").set(-1);
+  await kv.openKeyspace("stock", Checked);
+  await expectCode(items.first, "INVALID_VALUE");
+});
