@@ -83,10 +83,10 @@ export class KeyspaceService extends KeyspaceAccess {
   private readonly pauses = new TransferPauses();
   private readonly shardOptions: ShardOptions;
   private readonly hosted: HostedKeyspaces;
+  private readonly supervisor: IndexSupervisor;
   /** Recreated each time that this node becomes the directory's leader. */
   private executor: WorkflowExecutor | undefined;
   private planner: Planner | undefined;
-  private supervisor: IndexSupervisor | undefined;
 
   private constructor(core: Core, keyspaces: LocalKeyspaces, directoryGroup: number) {
     super(core, keyspaces);
@@ -100,6 +100,15 @@ export class KeyspaceService extends KeyspaceAccess {
     );
     this.thresholdChecks = new ThresholdChecks(core, this.reporter);
     this.hosted = new HostedKeyspaces(core, keyspaces);
+    this.supervisor = new IndexSupervisor({
+      core,
+      listing: this.listing,
+      unique: this.uniqueIndexes,
+      upgrades: keyspaces.upgrades,
+      directory: () => this.ports.directory(),
+      directoryLeader: () => core.host.replica(directoryGroup)?.leader ?? 0,
+      set: (name, options) => this.directory({ type: "setKeyspaceOptions", name, options }),
+    });
     this.adoption = new PolicyAdoption({
       entry: (name) => this.entry(name),
       latest: (name) => this.ports.keyspace(name),
@@ -122,7 +131,7 @@ export class KeyspaceService extends KeyspaceAccess {
       void service.hosted.bindAll();
       service.executor?.wake();
       service.planner?.wake();
-      service.supervisor?.wake();
+      service.supervisor.wake();
       core.restorePoints?.directoryChanged();
       service.thresholdChecks.addHalves(service.ports.directory());
     };
@@ -141,6 +150,7 @@ export class KeyspaceService extends KeyspaceAccess {
     });
     service.lead(replica.leading);
     service.reporter.start();
+    service.supervisor.wake();
     await service.hosted.bindAll();
     new OpenHandler(core, keyspaces, service).listen();
     const { backup } = core.settings;
@@ -154,6 +164,7 @@ export class KeyspaceService extends KeyspaceAccess {
   /** Stops the background tasks. */
   async close(): Promise<void> {
     this.hosted.stop();
+    this.supervisor.stop();
     this.adoption.stop();
     this.reporter.stop();
     this.thresholdChecks.stop();
@@ -400,22 +411,12 @@ export class KeyspaceService extends KeyspaceAccess {
     this.shardOptions.watch(leading);
     this.executor?.stop();
     this.planner?.stop();
-    this.supervisor?.stop();
-    this.executor = this.planner = this.supervisor = undefined;
+    this.executor = this.planner = undefined;
     if (!leading) return;
     this.executor = new WorkflowExecutor(this.ports, this.core.settings, this.pauses);
     this.executor.start();
     this.planner = new Planner(plannerPorts(this.core, this.ports), this.core.settings);
     this.planner.start();
-    this.supervisor = new IndexSupervisor({
-      core: this.core,
-      listing: this.listing,
-      unique: this.uniqueIndexes,
-      upgrades: this.keyspaces.upgrades,
-      directory: () => this.ports.directory(),
-      set: (name, options) => this.directory({ type: "setKeyspaceOptions", name, options }),
-    });
-    this.supervisor.wake();
   }
 
   private ownership() {

@@ -37,7 +37,7 @@ export function keysOfPage(page: Uint8Array): Uint8Array[] {
 /** The encoded keys and values in a result of `currentRecords`. */
 export function* recordsOfPage(
   page: Uint8Array,
-): Generator<{ hash: number; key: Uint8Array; stored: Uint8Array }> {
+): Generator<{ hash: number; version: number; key: Uint8Array; stored: Uint8Array }> {
   const view = new DataView(page.buffer, page.byteOffset, page.byteLength);
   for (let at = PAGE_HEAD_BYTES; at < page.length; at = endOfItem(view, at)) {
     const keyStart = at + HEAD_BYTES + 8;
@@ -46,6 +46,7 @@ export function* recordsOfPage(
     const stored = page.subarray(after + 1 + VALUE_HEAD_BYTES, endOfValue(view, after));
     yield {
       hash: view.getUint32(at + HEAD_BYTES, true),
+      version: view.getFloat64(at + HEAD_BYTES - 8, true),
       key: page.subarray(keyStart, keyEnd),
       stored,
     };

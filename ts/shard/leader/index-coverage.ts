@@ -12,7 +12,7 @@ import { TermConverter, UNCONVERTIBLE } from "../module/term-converter.ts";
 import type { UpgradeStamp } from "../protocol/requests.ts";
 import type { HashRange } from "../protocol/status.ts";
 import type { ClusterUpgrades } from "./shard-context.ts";
-import type { KeyRewriter } from "./write/key-rewriter.ts";
+import type { KeyRewriter, OutdatedKey } from "./write/key-rewriter.ts";
 
 /** Bounds the time that one step spends on the event loop. */
 const PAGE_BYTES = 48 * 1024;
@@ -55,7 +55,7 @@ interface Progress {
 interface Page {
   readonly next: number;
   /** The keys whose terms differ in one of the indexes that were asked about, and those indexes. */
-  readonly keys: readonly Uint8Array[];
+  readonly keys: readonly OutdatedKey[];
   readonly affected: ReadonlySet<Progress>;
 }
 
@@ -231,11 +231,11 @@ export class IndexCoverage {
     if (!isCurrent()) return null;
     const { start, end } = this.context.range();
     const from = Math.max(start, (due[0] as Progress).below);
-    const [keys, affected] = [[] as Uint8Array[], new Set<Progress>()];
+    const [keys, affected] = [[] as OutdatedKey[], new Set<Progress>()];
     if (from >= end) return { next: HASH_END, keys, affected };
     const records = await this.context.records(from, PAGE_BYTES);
     if (records === null || !isCurrent()) return null;
-    for (const { key, stored } of recordsOfPage(records)) {
+    for (const { key, version, stored } of recordsOfPage(records)) {
       const difference = converter.compare(readStored(new Reader(stored)).value);
       if (difference === null) continue;
       if (difference === UNCONVERTIBLE) {
@@ -244,7 +244,8 @@ export class IndexCoverage {
       }
       const differing = due.filter(({ index }) => difference.indexes.includes(index));
       for (const progress of differing) affected.add(progress);
-      if (differing.length > 0) keys.push(key);
+      if (differing.length > 0)
+        keys.push({ encoded: key, converted: difference.value, version, converter });
     }
     const next = nextHashOfPage(records);
     return { next: next >= end ? HASH_END : next, keys, affected };

@@ -9,6 +9,7 @@ import { findDestination } from "../../../../ts/admin/import-export/destination.
 import { importRecords } from "../../../../ts/admin/import-export/import.ts";
 import { JsonLinesSource } from "../../../../ts/admin/import-export/json-lines.ts";
 import { defineModel, type RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
+import { KeyRewriter } from "../../../../ts/shard/leader/write/key-rewriter.ts";
 import { linesOf } from "../../import-export/support.ts";
 import { range } from "../listing/support.ts";
 import { lifecycleOf } from "../support/internals.ts";
@@ -46,8 +47,8 @@ it("converts the values whose terms differ, once each and with progress", async 
 
   const users = await node.kv.openKeyspace("users", newRelease(upgrade));
   expect(changesOf(node) - before).toBe(5_000);
-  // One scan for each kind of index. A conversion is computed twice, and must be stable.
-  expect(upgrade.mock.calls.length).toBeLessThanOrEqual(7 * 5_500);
+  // One scan for each kind of index, in which a differing value is upgraded a second time.
+  expect(upgrade.mock.calls.length).toBeLessThanOrEqual(5 * 5_000);
   expect([progress[0]! < 1, progress.at(-1)]).toEqual([true, 1]);
   expect(await users.index("email").status()).toMatchObject({ ...READY, invalid: 0 });
   expect(await users.index("email").count()).toBe(5_000);
@@ -68,6 +69,21 @@ it("writes nothing for an index whose terms upgrade leaves alone", async () => {
   const users = await node.kv.openKeyspace("users", model);
   expect(await users.index("city").count({ prefix: ["Oslo"] })).toBe(2_000);
   expect([changesOf(node) - before, upgrade.mock.calls.length]).toEqual([0, 2_000]);
+});
+
+it("converts the value that a key has at its turn, not the one that was scanned", async () => {
+  const node = await openNode();
+  const old = await fillOld(node, 1);
+  const { rewrite } = KeyRewriter.prototype;
+  using _ = vi.spyOn(KeyRewriter.prototype, "rewrite").mockImplementation(async function (
+    this: KeyRewriter,
+    keys,
+  ) {
+    await old.at(0).visit();
+    return rewrite.call(this, keys);
+  });
+  const users = await node.kv.openKeyspace("users", New);
+  expect(await users.at(0).get()).toEqual({ email: "0@", city: "Oslo", visits: 1 });
 });
 
 it("keeps the TTL, the alarms and a large Map, and calls no hook", async () => {

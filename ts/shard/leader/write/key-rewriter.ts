@@ -32,10 +32,19 @@ export interface KeyRewriterContext {
   barrier(): Promise<boolean>;
 }
 
+/** A key that a scan has found to need converting. */
+export interface OutdatedKey {
+  readonly encoded: Uint8Array;
+  /** What `converter` has made of this version of its value. */
+  readonly converted: unknown;
+  readonly version: number;
+  readonly converter: TermConverter;
+}
+
 interface Rewrite {
   readonly claim: KeyClaim;
   /** The key once its turn has come, and the version that must go, unless it needs no change. */
-  granted?: { readonly key: CachedKey; readonly outdated: number | null };
+  granted?: { readonly key: CachedKey; readonly replaced: number | null };
 }
 
 /**
@@ -51,7 +60,7 @@ export class KeyRewriter {
   }
 
   /** Converts the values of some keys, and waits until that is applied. */
-  async rewrite(encoded: readonly Uint8Array[]): Promise<RewriteOutcome> {
+  async rewrite(outdated: readonly OutdatedKey[]): Promise<RewriteOutcome> {
     const { context } = this;
     const { keys, bulk } = context;
     const { epoch } = keys;
@@ -60,7 +69,7 @@ export class KeyRewriter {
     const begin = () => {
       if (bulk.isBlocking) return bulk.hold(begin);
       context.run(() => {
-        [, added] = keys.addedBy(() => this.claim(encoded, rewrites));
+        [, added] = keys.addedBy(() => this.claim(outdated, rewrites));
       });
     };
     begin();
@@ -75,7 +84,7 @@ export class KeyRewriter {
       isAlive &&= keys.epoch === epoch;
     }
     const outcome =
-      isAlive && isApplied && rewrites.length === encoded.length
+      isAlive && isApplied && rewrites.length === outdated.length
         ? outcomeOf(rewrites)
         : "interrupted";
     for (const { claim } of rewrites) claim.isCancelled = true;
@@ -84,23 +93,30 @@ export class KeyRewriter {
     return outcome;
   }
 
-  private claim(encoded: readonly Uint8Array[], into: Rewrite[]): void {
-    const { keys, queues, hashOf, owns, converter } = this.context;
-    for (const bytes of encoded) {
-      const hashed = hashOf(bytes);
+  private claim(outdated: readonly OutdatedKey[], into: Rewrite[]): void {
+    const { keys, queues, hashOf, owns } = this.context;
+    for (const found of outdated) {
+      const hashed = hashOf(found.encoded);
       if (hashed === null || !owns(hashed.hash)) return;
-      const claimed = keys.read(new Reader(bytes), hashed.hash, hashed.fingerprint | 0);
+      const claimed = keys.read(new Reader(found.encoded), hashed.hash, hashed.fingerprint | 0);
       const rewrite: Rewrite = {
         claim: new KeyClaim(claimed, (key) => {
-          const difference = converter()?.compare(key.value) ?? null;
-          const isKept = difference === null || difference === UNCONVERTIBLE;
-          rewrite.granted = { key, outdated: isKept ? null : key.version };
-          queues.rewrite(key, rewrite.claim, isKept ? undefined : difference.value);
+          const value = this.convertedValue(key, found);
+          rewrite.granted = { key, replaced: value === undefined ? null : key.version };
+          queues.rewrite(key, rewrite.claim, value);
         }),
       };
       into.push(rewrite);
       queues.take(claimed, rewrite.claim);
     }
+  }
+
+  /** The value to store, or `undefined` if the key is to stay as it is. */
+  private convertedValue({ value, version }: CachedKey, found: OutdatedKey): unknown {
+    const converter = this.context.converter();
+    if (converter === found.converter && version === found.version) return found.converted;
+    const difference = converter?.compare(value) ?? null;
+    return difference === null || difference === UNCONVERTIBLE ? undefined : difference.value;
   }
 }
 
@@ -109,7 +125,7 @@ function outcomeOf(rewrites: readonly Rewrite[]): RewriteOutcome {
   let outcome: RewriteOutcome = "stored";
   for (const { claim, granted } of rewrites) {
     if (claim.result instanceof Refusal) outcome = "unstorable";
-    else if (granted?.key.version === granted?.outdated) return "interrupted";
+    else if (granted?.key.version === granted?.replaced) return "interrupted";
   }
   return outcome;
 }
