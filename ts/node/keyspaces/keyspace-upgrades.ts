@@ -40,7 +40,7 @@ export class KeyspaceUpgrades {
   private readonly registry: Registry;
   /** A keyspace's module name in the fleet. */
   private readonly moduleOf: (keyspace: string) => string;
-  /** Every read of an index asks, so the members are examined once per state of the fleet. */
+  /** Reads and probes of an index ask, so the members are examined once per state of the fleet. */
   private readonly known = new WeakMap<FleetState["nodes"], Map<string, MemberUpgrade[]>>();
   /** By keyspace and index number. They exist only during a rollout. */
   private readonly audits = new Map<string, Map<number, UpgradeAudit>>();

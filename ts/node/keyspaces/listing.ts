@@ -211,13 +211,14 @@ export class Listing {
       const reply = decodeValue(bytes) as (ListReply & QuietTime) | IndexedReply;
       if (reply.type === "indexed") {
         await this.checkMayComplete(keyspace, index, reply, call);
+        if (reply.upgrade !== undefined) call = onLeader(call);
         building ??= { since: performance.now(), deadline: new Deadline(totalTimeoutMs(call)) };
         if (building.deadline.isOver()) throw stillBuilding(keyspace.name, index);
         await pause(pollDelayMs(INDEX_POLL_MS, building.since), call.signal);
         continue;
       }
       if (!(await this.isCovered(keyspace, index, { ...reply, start }, call))) {
-        call = { ...call, consistency: "linearizable" };
+        call = onLeader(call);
         continue;
       }
       if (tooLarge !== undefined) {
@@ -353,7 +354,7 @@ export class Listing {
     // A leader with this release may have converted the values since the reply.
     const { snapshot, ...live } = call;
     const read = { type: "indexed", from: start, index: index.number } as const;
-    const asking = this.ask(keyspace, start, read, { ...live, consistency: "linearizable" });
+    const asking = this.ask(keyspace, start, read, onLeader(live));
     if ((decodeValue(await asking) as IndexedReply).upgrade !== audit.id) return true;
     if (snapshot !== undefined) throw snapshot.lose(stillBuilding(keyspace.name, index));
     return false;
@@ -406,6 +407,11 @@ export class Listing {
     if (reply === undefined) throw this.directory.missing(keyspace.name);
     return reply;
   }
+}
+
+/** The settings for a read that a follower cannot answer, as it knows nothing of a conversion. */
+export function onLeader(call: CallSettings): CallSettings {
+  return { ...call, consistency: "linearizable" };
 }
 
 /**

@@ -13,7 +13,7 @@ import type { IndexedReply, KeySelection, SelectedReply } from "../../shard/prot
 import type { Core } from "../core/core.ts";
 import { BULK_SHARDS_PER_NODE, type BulkCommands } from "./bulk-commands.ts";
 import { rangesOf } from "./key-pages.ts";
-import { INDEX_POLL_MS, type Listing, stillBuilding } from "./listing.ts";
+import { INDEX_POLL_MS, type Listing, onLeader, stillBuilding } from "./listing.ts";
 
 /** All shards get the first read at once, so it is short. Leaders limit the later ones. */
 const FIRST_COUNT_KEYS = 256;
@@ -169,7 +169,7 @@ export class Selections {
       const reply = decodeValue(bytes) as SelectedReply | IndexedReply;
       if (reply.type === "indexed") await listing.checkMayComplete(keyspace, index, reply, call);
       else if (await listing.isCovered(keyspace, index, reply, call)) return reply;
-      else call = { ...call, consistency: "linearizable" };
+      if (reply.type === "selected" || reply.upgrade !== undefined) call = onLeader(call);
       if (deadline.isOver()) throw stillBuilding(keyspace.name, index);
       await pause(pollDelayMs(INDEX_POLL_MS, since), call.signal);
     }

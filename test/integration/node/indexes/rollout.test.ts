@@ -89,6 +89,10 @@ it("is not ready during a rollout or a rollback, unless upgrade leaves its terms
   ).rejects.toMatchObject(NOT_READY);
   expect(await city.status()).toMatchObject({ isReady: true });
   expect(await city.count()).toBe(200);
+  const stale = { consistency: "stale", limit: 500 } as const;
+  expect((await city.list(stale)).entries).toHaveLength(200);
+  expect(await city.count({ consistency: "stale" })).toBe(200);
+  await expect(email.list(stale)).rejects.toMatchObject(NOT_READY);
   expect(changesOf(a)).toBe(before);
 
   await lead("users", a);
