@@ -54,7 +54,8 @@ export interface Open {
 
 /** The states after closing. */
 export type Ended =
-  | { readonly name: "inactive" }
+  /** `failure` is why the node closed by itself, if it did. */
+  | { readonly name: "inactive"; readonly failure?: RaftKVError }
   /** The node has left its cluster, and `client` serves the application's calls. */
   | { readonly name: "left"; readonly client: Gateway };
 
@@ -66,6 +67,12 @@ export interface Closing {
   readonly next: Ended;
   /** The core whose calls in flight are being drained. */
   readonly draining: Core | undefined;
+}
+
+/** The error of calls while the node is stopped, or is reopening, by no request of the application. */
+export function failureOf(state: State): RaftKVError | undefined {
+  const current = state.name === "closing" ? state.next : state;
+  return "failure" in current ? current.failure : undefined;
 }
 
 /** Every lifecycle state. */

@@ -15,6 +15,7 @@ import { checkOptions } from "../base/validation.ts";
 import { asError, callError, inTurn, withOutcome } from "../calls/call.ts";
 import { DIRECTORY_NAME } from "../cluster/directory/state.ts";
 import type { BuildMachine } from "../cluster/groups/local-groups.ts";
+import { checkNotDisplaced } from "../cluster/membership/displacement.ts";
 import {
   recordJoined,
   recordNewDirectory,
@@ -47,6 +48,7 @@ import {
   type Activating,
   type Active,
   type Ended,
+  failureOf,
   type Open,
   type State,
   untilCancelled,
@@ -417,9 +419,8 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   private active(): Active {
     const { state } = this;
     if (state.name === "active") return state.active;
-    if (state.name === "activating" && state.failure !== undefined) {
-      throw withOutcome(state.failure, "not applied");
-    }
+    const failure = failureOf(state);
+    if (failure !== undefined) throw withOutcome(failure, "not applied");
     const closing = state.name === "closing";
     throw new RaftKVError(
       closing ? "CLOSED" : "NOT_ACTIVE",
@@ -494,6 +495,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
 
   /** Joins the cluster and binds the groups' modules. */
   private async join(zone: string, settings: NodeSettings, state: Activating): Promise<Gateway> {
+    checkNotDisplaced(settings);
     const modules = [...this.modules.keys()];
     const opened = (core: Core) => {
       state.core = core;
@@ -525,7 +527,20 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.state = { name: "active", active };
     this.dashboard.start();
     active.core.onceFull(() => this.reopenWhenSpaceIsFree(active));
+    void active.core.cluster.displacement.displaced.then((why) => this.stopDisplaced(active, why));
     if (active.service === undefined) this.initWhenLeadingDirectory(active);
+  }
+
+  /** Closes at once, without waiting for the application's work, which would get wrong answers. */
+  private async stopDisplaced(active: Active, cause: RaftKVError): Promise<void> {
+    const { core } = active;
+    if (this.activeCore() !== core) return;
+    // Background loops end on this code.
+    const failure = shareable(new RaftKVError("NOT_ACTIVE", cause.message, { cause }));
+    const shutdown = this.shutDown(active, () => core.cluster.displacement.relayed());
+    await this.closing(shutdown, { name: "inactive", failure }).catch((error: unknown) =>
+      core.log("warn", `could not close the node: ${redactedMessage(error)}`),
+    );
   }
 
   /**

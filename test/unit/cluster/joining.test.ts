@@ -54,7 +54,9 @@ class Process implements JoinPorts {
   }
 
   invitationInterval = 250;
-  inviter = () => undefined;
+  inviter = (): string | undefined => undefined;
+  isMistakenForMember = () => false;
+  hasFixedPort = true;
   bootstrapExpect: number | undefined;
   ownHosts: readonly string[] = [];
   behind(seed: string): readonly string[] {
@@ -234,6 +236,62 @@ it("a node retries when its seed is closing", async () => {
   await joinCluster(joining);
   expect(asked).toBeGreaterThan(1);
   expect(joining.disk.cluster).toBe(1000);
+});
+
+describe.each([
+  { kind: "its only seed", seeds: ["a:1"] },
+  { kind: "without seeds", seeds: [] },
+])("an empty node that is $kind", ({ seeds }) => {
+  /** The node, beside a survivor of cluster 7 that it does not know of. */
+  async function replacement() {
+    const world = new World(1, () => 0.99);
+    await runUntilIn(world, 2, "b:1", ["a:1"], { cluster: 7, fleet: true });
+    const node = new Process(world, 1, "a:1", seeds, { cluster: 0, fleet: false });
+    world.running.set("a:1", node);
+    return { world, node, start: world.time };
+  }
+
+  it("founds after two invitation intervals of silence", async () => {
+    const { world, node, start } = await replacement();
+    await joinCluster(node);
+    expect([node.disk.cluster, world.time - start]).toEqual([1000, 500]);
+    expect(world.said.filter((line) => line.startsWith("warn"))).toEqual([]);
+  });
+
+  it("does not count a stall as time in which it listened", async () => {
+    const { world, node } = await replacement();
+    let pauses = 0;
+    node.pause = async (milliseconds) => {
+      world.time += ++pauses === 1 ? 60_000 : milliseconds;
+    };
+    node.inviter = () => (pauses >= 4 ? "b:1" : undefined);
+    await joinCluster(node);
+    expect(node.disk.cluster).toBe(7);
+  });
+
+  it("listens anew when an invitation has lapsed", async () => {
+    const { world, node, start } = await replacement();
+    const elapsed = () => world.time - start;
+    node.inviter = () => (elapsed() < 2_000 ? "gone:1" : elapsed() >= 2_400 ? "b:1" : undefined);
+    await joinCluster(node);
+    expect(node.disk.cluster).toBe(7);
+  });
+
+  it("waits while a member expects another node at its address", async () => {
+    const { world, node, start } = await replacement();
+    node.isMistakenForMember = () => true;
+    node.inviter = () => (world.time - start >= 4_000 ? "b:1" : undefined);
+    await joinCluster(node);
+    expect(node.disk.cluster).toBe(7);
+  });
+});
+
+it("a node without seeds founds at once if nobody can know its address", async () => {
+  const world = new World(1, () => 0.99);
+  const node = new Process(world, 1, "a:1", [], { cluster: 0, fleet: false });
+  node.hasFixedPort = false;
+  await joinCluster(node);
+  expect([node.disk.cluster, world.time]).toEqual([1000, 0]);
 });
 
 describe("empty nodes behind a shared DNS name", () => {

@@ -24,10 +24,12 @@ import { FLEET_GROUP, FLEET_NAME, type FleetState } from "../placement/state.ts"
 import { AddressBook, type Addresses } from "./address-book.ts";
 import { rejoinTimeoutError, retryUntilRejoined } from "./announce-modules.ts";
 import { PeerDiscovery, STATUS_CALL } from "./discovery.ts";
+import { Displacement, type DisplacementContext } from "./displacement.ts";
 import { awaitFounders } from "./founding.ts";
 import { Invitations } from "./invitations.ts";
 import {
   type Admission,
+  hasFixedPort,
   invitationInterval,
   type JoinPorts,
   joinCluster,
@@ -51,7 +53,7 @@ const CLUSTER_ID_END = 2 ** 52;
 const CALL = { status: STATUS_CALL, join: "join", announce: "announce" } as const;
 
 /** Dependencies of `ClusterMember`. */
-export interface ClusterContext {
+export interface ClusterContext extends Pick<DisplacementContext, "latestNodes" | "openEngine"> {
   readonly zone: string;
   /** The modules that the application has bound. */
   readonly modules: ReadonlySet<string>;
@@ -91,6 +93,7 @@ export class ClusterMember {
   readonly addresses: AddressBook;
   readonly discovery: PeerDiscovery;
   readonly invitations: Invitations;
+  readonly displacement: Displacement;
   private readonly levels: LevelRaiser;
   /** Whether this node has founded its cluster in this run. */
   private hasFounded = false;
@@ -120,7 +123,15 @@ export class ClusterMember {
         this.refusal = error;
       },
     });
+    this.displacement = new Displacement(core, {
+      address: () => this.address,
+      hasAnswered: (seed) => !this.discovery.silentSeeds.includes(seed),
+      latestNodes: () => context.latestNodes(),
+      openEngine: context.openEngine,
+    });
     this.invitations = new Invitations(core, {
+      displacement: this.displacement,
+      belongs: () => this.fleetStored && !this.isLeaving && !this.isBarred,
       address: () => this.address,
       stays: () => this.isInFleet && !this.isLeaving,
       isReachable: (node) => context.isReachable(node),
@@ -169,6 +180,11 @@ export class ClusterMember {
     return this.leaving.inProgress;
   }
 
+  /** Whether this node's storage has failed, or its cluster has rejected it for good. */
+  private get isBarred(): boolean {
+    return this.staysOut || isDataDirRejected(this.refusal);
+  }
+
   /** Starts listening and joins the cluster. Resolves once the node may create groups. */
   async join(): Promise<void> {
     const { engine, settings } = this.core;
@@ -184,6 +200,7 @@ export class ClusterMember {
         ...(await peerTlsConfig(settings)),
       });
     }
+    if (this.fleetStored) this.invitations.update();
     await this.enter();
     await awaitFounders({
       ...this.ports(),
@@ -372,6 +389,8 @@ export class ClusterMember {
       callTime: seedRpcTimeout(core.settings),
       invitationInterval: invitationInterval(core.settings),
       inviter: () => this.invitations.inviter,
+      isMistakenForMember: () => this.invitations.isMistakenForMember,
+      hasFixedPort: hasFixedPort(core.settings),
       cluster: () => this.cluster,
       hasFleet: () => this.fleetStored,
       found: () => this.found(),
@@ -439,7 +458,9 @@ export class ClusterMember {
     this.fleetStored = true;
     this.hasFounded = true;
     const random = 1 + Math.floor(Math.random() * (CLUSTER_ID_END - 1));
-    await this.setCluster(this.cluster === 0 ? random : this.cluster);
+    const cluster = this.cluster === 0 ? random : this.cluster;
+    if (hasFixedPort(core.settings)) this.displacement.recordFounding(cluster);
+    await this.setCluster(cluster);
   }
 
   private async setCluster(cluster: number): Promise<void> {

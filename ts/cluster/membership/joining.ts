@@ -12,7 +12,8 @@
  * - A DNS name that nodes share may omit those that are down, so the founder first waits for an
  *   expected number of empty nodes, and for all that the name lists.
  * - A running cluster whose seeds are gone sends invitations to the founder's address. The founder
- *   listens for invitations first, and joins that cluster instead.
+ *   listens for invitations first, and joins that cluster instead. So does a node without seeds.
+ *   If none arrives in time, `displacement.ts` stops the second cluster later.
  * - A node that can neither join nor found waits, and logs the reason.
  */
 import { isIP } from "node:net";
@@ -72,6 +73,10 @@ export interface JoinPorts {
   readonly invitationInterval: number;
   /** The address of a member of a running cluster that invited this node recently, if any. */
   inviter(): string | undefined;
+  /** Whether a member of a running cluster recently expected another node at this address. */
+  isMistakenForMember(): boolean;
+  /** See `hasFixedPort`. */
+  readonly hasFixedPort: boolean;
   /** The data directory's cluster id, or 0 if it has none. */
   cluster(): number;
   /** Whether the data directory holds a fleet replica. */
@@ -121,6 +126,11 @@ export function foundingSeed(seeds: readonly string[]): string {
   return [...seeds].sort()[0] ?? "";
 }
 
+/** Whether other nodes can know this node's address before it starts. */
+export function hasFixedPort({ listen, advertise = listen }: NodeSettings): boolean {
+  return advertise !== undefined && splitAddress(advertise).port !== 0;
+}
+
 /** The host names that are known to mean this node alone. */
 export function ownHosts({ listen, advertise }: NodeSettings): string[] {
   const addresses = [listen, advertise].filter((address) => address !== undefined);
@@ -163,6 +173,7 @@ export async function joinCluster(ports: JoinPorts): Promise<void> {
         "add the address of one of its nodes to seeds, or use an empty directory",
     );
   }
+  if (ports.hasFixedPort) return new Join(ports).joinOrFound();
   await ports.found();
   await new Join(ports).register();
 }
@@ -201,6 +212,8 @@ class Join {
   private noFounderSince: number | undefined;
   /** Since when this node has been the designated founder. */
   private founderSince: number | undefined;
+  /** Rounds of `joinOrFound` since the last sign of a running cluster. */
+  private quietRounds = 0;
   private warned = false;
   /** Seeds whose connection error has been logged. */
   private readonly explained = new Set<string>();
@@ -268,6 +281,9 @@ class Join {
       const probe = await this.probeSeeds();
       const known = this.sameCluster(probe);
       if (known === undefined && probe.refusal !== undefined) throw probe.refusal;
+      const isQuiet =
+        known === undefined && ports.inviter() === undefined && !ports.isMistakenForMember();
+      this.quietRounds = isQuiet ? this.quietRounds + 1 : 0;
       if (known !== undefined) {
         this.founderSince = undefined;
         if (await this.joinThrough(probe)) return this.register();
@@ -347,14 +363,15 @@ class Join {
     const { ports } = this;
     const first = foundingSeed(ports.seeds);
     const isNew = ports.cluster() === 0 && probe.silent.length + probe.returning.length === 0;
-    const isFounder = probe.own.includes(first) && !probe.preceded.includes(first);
+    const isFounder =
+      ports.seeds.length === 0 || (probe.own.includes(first) && !probe.preceded.includes(first));
     if (!isNew || !isFounder || missingNodes(ports, probe) !== undefined) {
       this.founderSince = undefined;
       return false;
     }
     this.founderSince ??= ports.elapsed();
-    const hasListened = ports.elapsed() - this.since >= 2 * ports.invitationInterval;
-    if (!hasListened || ports.inviter() !== undefined) return false;
+    // Only the pauses between rounds count, because a stalled process hears no invitations.
+    if ((this.quietRounds - 1) * JOIN_RETRY_MS < 2 * ports.invitationInterval) return false;
     return ports.behind(first).length === 0 || ports.elapsed() - this.founderSince >= BOOTSTRAP_MS;
   }
 
@@ -392,7 +409,8 @@ class Join {
   /** Only a node that is among its own seeds may found. If no node is, all would wait forever. */
   private warnIfNoFounder({ own, silent, returning }: SeedProbe): void {
     const { ports } = this;
-    if (ports.cluster() !== 0 || own.length + silent.length + returning.length > 0) {
+    const mayEnd = ports.seeds.length === 0 || own.length + silent.length + returning.length > 0;
+    if (ports.cluster() !== 0 || mayEnd) {
       this.noFounderSince = undefined;
       return;
     }
@@ -429,6 +447,7 @@ class Join {
 /** Describes the nodes that must still answer before a cluster is founded, if any. */
 function missingNodes(ports: JoinPorts, { own, answered, absent }: SeedProbe): string | undefined {
   const { bootstrapExpect } = ports;
+  if (ports.seeds.length === 0) return undefined;
   const isShared = (seed: string) => (answered.get(seed)?.size ?? 0) > 1;
   const mayBeShared = ports.seeds.some(isShared) || own.some((seed) => !isOwnName(ports, seed));
   const expected = bootstrapExpect ?? (mayBeShared ? SHARED_NAME_EXPECT : 1);
@@ -450,6 +469,8 @@ function waitingFor(ports: JoinPorts, probe: SeedProbe): string {
   const { seeds } = ports;
   const inviter = ports.inviter();
   if (inviter !== undefined) return `waiting to join the running cluster of ${inviter}`;
+  if (ports.isMistakenForMember())
+    return "a running cluster has a member at this address: waiting for its invitation";
   if (silent.length > 0) return `waiting for the seeds ${silent.join(", ")} to answer`;
   if (returning.length > 0) {
     return `waiting for the seeds ${returning.join(", ")} to rejoin their cluster`;
@@ -462,6 +483,7 @@ function waitingFor(ports: JoinPorts, probe: SeedProbe): string {
       "If the cluster is new, set bootstrapExpect (RAFT_KV_BOOTSTRAP_EXPECT) to its number of nodes"
     );
   }
+  if (seeds.length === 0) return "starting a new cluster, unless a running one calls this address";
   const first = foundingSeed(seeds);
   if (own.length > 0) return `waiting for ${first}, the first of the seeds, to start the cluster`;
   return (
@@ -479,7 +501,8 @@ function reachabilityHint({ address }: JoinPorts): string {
   return `If the other nodes are healthy, they may be unable to reach this one${where}`;
 }
 
-function isMismatch(error: unknown): error is RaftKVError {
+/** Whether a peer refused this node for good. */
+export function isMismatch(error: unknown): error is RaftKVError {
   return error instanceof RaftKVError && error.code === "CLUSTER_MISMATCH";
 }
 

@@ -31,6 +31,9 @@ export const RUNS_ELSEWHERE = { code: "NODE_RUNS_ELSEWHERE" } as const;
 /** The error cause for a node that the cluster was recovered without. */
 export const DECLARED_LOST = { code: "NODE_LOST" } as const;
 
+/** The error cause for a node whose cluster was founded in the place of an older one. */
+export const DISPLACED = { code: "CLUSTER_DISPLACED" } as const;
+
 /** The error code of a kind of storage failure. */
 export function codeOfStorageFailure(kind: number): ErrorCode {
   return STORAGE_CODES[kind] ?? "STORAGE_FAILED";

@@ -190,6 +190,7 @@ export class Core implements NodeContext, HostListener {
     events: RaftKVEventEmitter,
     engine: NativeEngine,
     modules: readonly string[],
+    openEngine: EngineOpener,
   ) {
     this.zone = zone;
     this.modules = new Set(modules);
@@ -254,6 +255,8 @@ export class Core implements NodeContext, HostListener {
       },
       isReachable: (node) => this.controller.isReachable(node),
       askOthers: () => this.feed?.missed(),
+      latestNodes: () => this.latestNodes(),
+      openEngine,
       unreachableNodes: () => this.controller.unreachableNodes(),
     });
     this.groupHooks = new GroupLifecycleHooks(this, this.groups.storedGroups());
@@ -383,7 +386,7 @@ export class Core implements NodeContext, HostListener {
     const engine = await open(settings, receive).catch((error: unknown) => {
       throw withDataDir(error, settings.dataDir);
     });
-    core = new Core(zone, settings, events, engine, modules);
+    core = new Core(zone, settings, events, engine, modules, open);
     return core;
   }
 
@@ -604,6 +607,8 @@ export class Core implements NodeContext, HostListener {
       this.events.emit("warning", shareable(new RaftKVError("INVALID_OPTION", message)));
     }
     if (reason === STREAM_REFUSAL.otherCluster) this.clusterConflict.record(message);
+    // The engine has no reason of its own for a member that expected another node here.
+    if (reason === STREAM_REFUSAL.other && node !== 0) this.cluster.invitations.mistakenForMember();
     if (!isClusterMismatch(reason)) return;
     const cause = causeOfRefusal(reason, node);
     const error = shareable(new RaftKVError("CLUSTER_MISMATCH", message, { cause }));

@@ -1,4 +1,4 @@
-/** Deployments that replace the seeds, change a keyspace's code, or restart nodes. */
+/** Deployments that change a keyspace's code, or restart nodes. */
 import { expect, it } from "vitest";
 import { defineValue, type RaftKVNode, type ValuePerKey } from "../../../../ts/index.ts";
 import { fingerprintOf } from "../../../../ts/node/models/fingerprint.ts";
@@ -32,36 +32,6 @@ function replicated({ fleet }: RaftKVNode) {
 function ready({ fleet }: RaftKVNode) {
   return eventually("readiness", async () => (await fleet.readiness()).ready);
 }
-
-it.each(["left", "stopped"])("an empty node joins the cluster whose seed has %s", async (how) => {
-  const seeds = await freeAddresses(1);
-  const seed = await start(seeds, seeds[0]);
-  await (await open(seed)).command("key", 7);
-  for (const node of await Promise.all([start(seeds), start(seeds)])) await open(node);
-  await replicated(seed);
-  if (how === "left") await seed.fleet.deactivate();
-  await seed.close();
-  const replacement = await start(seeds, seeds[0]);
-  expect(await (await open(replacement)).query("key", null)).toBe(7);
-});
-
-it("two clusters with the same name both report the conflict", async () => {
-  const seeds = await freeAddresses(1);
-  const seed = await start(seeds, seeds[0]);
-  const survivor = await start(seeds);
-  await seed.fleet.deactivate();
-  await seed.close();
-  expect(await survivor.metrics()).toMatch(/^\w+cluster_conflict 0/m);
-  const withoutSeeds = await start([], seeds[0]);
-  for (const { fleet } of [survivor, withoutSeeds]) {
-    await eventually("the problem", async () =>
-      (await fleet.admin.status()).problems.join().includes("two clusters have the same name"),
-    );
-    expect(await fleet.metrics()).toMatch(/^\w+cluster_conflict 1/m);
-  }
-  const { address } = await survivor.fleet.dashboard({ port: 0 });
-  await waitForView(address, ({ problems }) => /two clusters/.test(`${problems}`));
-});
 
 it("status warns until all nodes run the same code for a keyspace", async () => {
   const seeds = await freeAddresses(1);

@@ -3,6 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { NodeOptions } from "raft-kv";
 import { readVariable } from "../../../base/environment.ts";
 import { RaftKVError } from "../../../base/errors.ts";
+import { DISPLACED } from "../../../config/logging/engine-errors.ts";
 import { parseAdminAddress } from "../arguments.ts";
 import { type CliCommand, EXIT, type Invocation, UsageError } from "../command.ts";
 import { loadModuleFile } from "../module-file.ts";
@@ -48,8 +49,9 @@ export const serve: CliCommand = {
     const library = await import("raft-kv");
     const stopping = new AbortController();
     try {
-      await Promise.race([terminated, start(library, invocation, stopping.signal)]);
-      await terminated;
+      const ended = Promise.race([terminated, rejectOnceDisplaced(library)]);
+      await Promise.race([ended, start(library, invocation, stopping.signal)]);
+      await ended;
     } catch (error) {
       // The CLI is bundled with its own copy of the error class.
       throw error instanceof library.RaftKVError
@@ -63,6 +65,15 @@ export const serve: CliCommand = {
     return EXIT.good;
   },
 };
+
+/** A displaced node closes by itself, which a process manager must see as a failure. */
+function rejectOnceDisplaced({ RaftKV }: Library): Promise<never> {
+  return new Promise((_resolve, reject) => {
+    RaftKV.events.on("warning", (error) => {
+      if (Object(error.cause).code === DISPLACED.code) reject(error);
+    });
+  });
+}
 
 /** Uses the default node, so that the module file can open parts without passing `kv`. */
 async function start(
