@@ -10,10 +10,9 @@ import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import type { SchemaInput, SchemaOutput, StandardSchema } from "../../base/standard-schema.ts";
 import { checkArguments, validateInput } from "../../base/validation.ts";
 import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
-import { CONTEXT_MEMBERS } from "../../shard/module/command.ts";
+import { CONTEXT_MEMBERS, setWorkingValue } from "../../shard/module/command.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
 import type { CommandContext, ModelUpgrade, ValuePerKey } from "../../shard/module/module.ts";
-import { noteReceiver } from "../../shard/module/outside-objects.ts";
 import {
   type AnyFunction,
   type CalledAs,
@@ -363,7 +362,7 @@ function asValueDefinition(
       if (value !== stored) {
         // Without the copy, commands would change any default object that is shared between keys.
         value = copyValue(value);
-        noteReceiver(value);
+        setWorkingValue(outer as CommandContext, value);
       }
       const result = run(value, arg, context);
       if (context.isDeleted) return [result, 1, undefined, 1];

@@ -44,6 +44,8 @@ class ReusedContext implements CommandContext {
   areAlarmsAssigned = false;
   unchanged: boolean | undefined = false;
   entry: CommandTime | null = null;
+  /** The check of the running command, while that is on trial. */
+  outside: OutsideCheck | null = null;
   readonly random = (): number => {
     if (this.entry === null) throw new Error("random() was called after the command had ended");
     return this.entry.random();
@@ -73,6 +75,11 @@ class ReusedContext implements CommandContext {
     this.assignedAlarms = alarms;
     this.areAlarmsAssigned = true;
   }
+}
+
+/** Names the value that a wrapper has made for a command to change, in place of the stored one. */
+export function setWorkingValue(context: CommandContext, value: unknown): void {
+  if (context instanceof ReusedContext) context.outside?.receivers.push(value);
 }
 
 const NO_ALARMS = "alarms are unavailable in a legacy shard";
@@ -144,6 +151,7 @@ export class CommandRunner {
     let isCalling = true;
     let refusal: Refusal | null = null;
     const outside = this.isIsolated ? OutsideCheck.begin(this.module, previous, argument) : null;
+    if (outside !== null) context.outside = outside;
     try {
       const outcome: unknown = this.module.command(previous, size, key, argument, context);
       isCalling = false;
@@ -160,8 +168,11 @@ export class CommandRunner {
       if (isCalling && !isMalformed) cause = thrown;
     }
     context.entry = null;
-    const leak = outside?.end(problem === null ? this.next : undefined) ?? null;
-    problem ??= leak;
+    if (outside !== null) {
+      context.outside = null;
+      const leak = outside.end(problem === null ? this.next : undefined);
+      problem ??= leak;
+    }
     if (problem === null) return refusal;
     return commandFailed(this.keyspace, key, problem, cause);
   }

@@ -35,16 +35,10 @@ const trials = new Trials();
 /** Whether any module has changed objects, which saves the commands of correct ones a lookup. */
 let hasChanged = false;
 
-/** The objects that the running command may insert into, if it is on trial. */
-let receivers: unknown[] | null = null;
-
-/** Names a value that a wrapper has made for the running command, which may fail to return it. */
-export function noteReceiver(value: unknown): void {
-  receivers?.push(value);
-}
-
 /** The check of one run. */
 export class OutsideCheck {
+  /** The values that the command may insert into, although it may not return them. */
+  readonly receivers: unknown[] = [];
   private readonly inserted: Inserted;
   private readonly trial: CopyBudget;
   private readonly given: ReadonlySet<object>;
@@ -67,17 +61,15 @@ export class OutsideCheck {
     if (trial.bytesLeft <= 0 && !(hasChanged && byModule.get(module)?.changed)) return null;
     const given = objectsIn([value, argument], trial);
     if (given === null) return null;
-    receivers = [value];
-    return new OutsideCheck(
-      byModule.getOrInsert(module, { watched: [], changed: null }),
-      trial,
-      given,
-    );
+    const inserted = byModule.getOrInsert(module, { watched: [], changed: null });
+    const check = new OutsideCheck(inserted, trial, given);
+    check.receivers.push(value);
+    return check;
   }
 
   /** Returns the reason to refuse the command, if any. `next` is its new value. */
   end(next: unknown): string | null {
-    const { inserted, trial, before, given } = this;
+    const { inserted, trial, before, given, receivers } = this;
     for (const [object, parts] of before) {
       const now = partsOf(object, trial);
       if (now?.length === parts.length && now.every((it, at) => Object.is(it, parts[at]))) continue;
@@ -85,9 +77,7 @@ export class OutsideCheck {
       inserted.changed.add(object);
       hasChanged = true;
     }
-    const added =
-      objectsIn([next, ...(receivers ?? [])], trial)?.difference(given) ?? new Set<object>();
-    receivers = null;
+    const added = objectsIn([next, ...receivers], trial)?.difference(given) ?? new Set<object>();
     const watched = [...added.union(new Set(before.keys()))].slice(0, WATCHED_MAX);
     inserted.watched = watched.map((object) => new WeakRef(object));
     return added.values().some((object) => inserted.changed?.has(object)) ? PROBLEM : null;

@@ -1,7 +1,14 @@
 /** Calls a module's `query` callback and validates its return value. */
 
 import { copyValue, isPrimitive } from "../../base/codec/index.ts";
-import { copyLent, isFrozenTree, isObject, Loan, mutableCopy } from "../../base/codec/loan.ts";
+import {
+  type CopyBudget,
+  copyLent,
+  isFrozenTree,
+  isObject,
+  Loan,
+  mutableCopy,
+} from "../../base/codec/loan.ts";
 import { refuseNewProperties } from "../../base/codec/read-only-types.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeInvalidAmount, isAmount } from "./command.ts";
@@ -82,6 +89,9 @@ const REMEDY = "Only a command can change it: use toSorted() or the like, or cha
 const WRITE_ERROR =
   /read only (?:property|value)|not extensible|Cannot (?:delete|redefine) property|only a getter/;
 
+/** The outcome of a query that has tried to write to a frozen value. */
+const NEEDS_COPIES = Symbol("needs copies");
+
 /** Runs a query. Returns a copy of its result, or a `Refusal`. */
 export function runQuery(
   keyspace: string,
@@ -91,93 +101,89 @@ export function runQuery(
   argument: unknown,
   observer: ShardObserver | null,
   context = QUERY_CONTEXT,
-  isRepeat = false,
 ): unknown {
+  const trial = isObject(entry.value) && isIsolated(module) ? trials.of(module, argument) : null;
+  if (trial === null || trial.bytesLeft <= 0) {
+    const answer = runOnce(keyspace, module, counter, entry, argument, observer, context, trial);
+    if (trial === null || answer !== NEEDS_COPIES) return answer;
+    // A write that changes nothing, such as sorting a sorted array, must not start to fail later.
+    restartTrial(trial);
+  }
+  const answer = runOnce(keyspace, module, counter, entry, argument, observer, context, trial);
+  if (trial.bytesLeft <= 0 && needsCopiesForever(module, entry, argument, context))
+    trial.bytesLeft = Number.POSITIVE_INFINITY;
+  return answer;
+}
+
+/** Without a `trial`, the value needs no protection. After it, the result may be `NEEDS_COPIES`. */
+function runOnce(
+  keyspace: string,
+  module: ValuePerKey,
+  counter: LoadCounter,
+  entry: QueriedEntry,
+  argument: unknown,
+  observer: ShardObserver | null,
+  context: CommandContext,
+  trial: CopyBudget | null,
+): unknown {
+  const isOnTrial = trial !== null && trial.bytesLeft > 0;
   let { value } = entry;
-  let fault: string;
-  let cause: unknown;
-  let isCalling = true;
   let loan: Loan | null = null;
-  let isWriteError = false;
-  let isReadOnly = false;
-  let isOnTrial = false;
+  let isCalling = true;
   try {
-    if (isObject(value) && isIsolated(module)) {
-      const trial = trials.of(module, argument);
-      isReadOnly = true;
-      isOnTrial = trial.bytesLeft > 0;
-      if (isOnTrial || !isFrozenTree(value)) {
-        loan = Loan.begin(trial);
-        if (entry.isCopy !== true || isOnTrial) value = Loan.lend(value);
-      }
+    if (trial !== null && (isOnTrial || !isFrozenTree(value as object))) {
+      loan = Loan.begin(trial);
+      if (entry.isCopy !== true || isOnTrial) value = Loan.lend(value as object);
     }
     const { size, key } = entry;
     const outcome: unknown = module.query(value, size, key, argument, context);
     isCalling = false;
-    if (Array.isArray(outcome) && outcome.length === 2) {
-      const ret: unknown = outcome[0];
-      const load: unknown = outcome[1];
-      if (isAmount(load)) {
-        const copy = isPrimitive(ret) ? ret : copyResult(ret, value);
-        const isIntact = loan?.end() ?? true;
-        loan = null;
-        if (!isIntact) return changedValue(keyspace, module, entry, argument);
-        if (isOnTrial) reviewTrial(module, entry, argument, context);
-        counter.load += load;
-        observer?.answered?.(value, size, entry.key, argument, ret);
-        return copy;
-      }
-      fault = describeInvalidAmount("load", load);
-    } else {
+    if (!Array.isArray(outcome) || outcome.length !== 2) {
       ignoreRejection(outcome);
-      fault = `it must return [ret, load], not ${describeValue(outcome)}`;
+      const fault = `it must return [ret, load], not ${describeValue(outcome)}`;
+      return queryFailed(keyspace, entry, fault);
     }
+    const ret: unknown = outcome[0];
+    const load: unknown = outcome[1];
+    if (!isAmount(load)) return queryFailed(keyspace, entry, describeInvalidAmount("load", load));
+    const copy = isPrimitive(ret) ? ret : copyResult(ret, value);
+    const isIntact = loan?.end() ?? true;
+    loan = null;
+    if (!isIntact && trial !== null) {
+      // So that it fails every time.
+      restartTrial(trial);
+      return queryFailed(keyspace, entry, `it changed its value, which is read-only. ${REMEDY}`);
+    }
+    counter.load += load;
+    observer?.answered?.(value, size, key, argument, ret);
+    return copy;
   } catch (thrown) {
     ignoreRejection(thrown);
-    fault = describeThrown(thrown);
-    if (isCalling) cause = thrown;
-    isWriteError = isReadOnly && Error.isError(thrown) && WRITE_ERROR.test(fault);
+    let fault = describeThrown(thrown);
+    if (trial !== null && Error.isError(thrown) && WRITE_ERROR.test(fault)) {
+      if (!isOnTrial) return NEEDS_COPIES;
+      fault += `. A query's value is read-only. ${REMEDY}`;
+    }
+    return queryFailed(keyspace, entry, fault, isCalling ? thrown : undefined);
+  } finally {
+    loan?.end();
   }
-  loan?.end();
-  if (isOnTrial) reviewTrial(module, entry, argument, context);
-  if (isWriteError && !isOnTrial && !isRepeat) {
-    // A write that changes nothing, such as sorting a sorted array, must not start to fail later.
-    restartTrial(module, argument);
-    return runQuery(keyspace, module, counter, entry, argument, observer, context, true);
-  }
-  if (isWriteError) fault += `. A query's value is read-only. ${REMEDY}`;
-  return queryFailed(keyspace, entry, fault, cause);
 }
 
 /** At the end of a trial, runs the query once more to see whether it can do without copies. */
-function reviewTrial(
+function needsCopiesForever(
   module: ValuePerKey,
   { value, size, key }: QueriedEntry,
   argument: unknown,
   context: CommandContext,
-): void {
-  const trial = trials.of(module, argument);
-  if (trial.bytesLeft > 0) return;
+): boolean {
   const query = (copy: object) => ignoreRejection(module.query(copy, size, key, argument, context));
-  if (mayWriteSilently(mutableCopy(value as object), query))
-    trial.bytesLeft = Number.POSITIVE_INFINITY;
+  return mayWriteSilently(mutableCopy(value as object), query);
 }
 
 /** Gives a query copies again, because it has written to its value. */
-function restartTrial(module: ValuePerKey, argument: unknown): void {
-  const trial = trials.of(module, argument);
+function restartTrial(trial: CopyBudget): void {
   trial.bytesLeft = Math.max(trial.bytesLeft, TRIAL_BYTES);
-}
-
-/** Restarts the query's trial, so that it fails every time. */
-function changedValue(
-  keyspace: string,
-  module: ValuePerKey,
-  entry: QueriedEntry,
-  argument: unknown,
-): Refusal {
-  restartTrial(module, argument);
-  return queryFailed(keyspace, entry, `it changed its value, which is read-only. ${REMEDY}`);
 }
 
 function queryFailed(
