@@ -10,6 +10,7 @@ import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import type { SchemaInput, SchemaOutput, StandardSchema } from "../../base/standard-schema.ts";
 import { checkArguments, validateInput } from "../../base/validation.ts";
 import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
+import { copyInserted, markOwn } from "../../shard/cache/own-value.ts";
 import { CONTEXT_MEMBERS, setWorkingValue } from "../../shard/module/command.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
 import type { CommandContext, ModelUpgrade, ValuePerKey } from "../../shard/module/module.ts";
@@ -347,11 +348,15 @@ function asValueDefinition(
     const value = load(stored, name);
     return value === stored ? value : withOwnParts(value as object, stored);
   };
+  // `upgrade` may put a default into the stored value itself, instead of returning a new one.
+  const mayInsert = upgrade !== undefined && settings.copies !== false;
   const asCommand =
     (run: AnyFunction, name?: string): AnyFunction =>
     (stored, _size, key, arg, outer) => {
       const exists = stored !== undefined;
       const context = new Context(outer as CommandContext, key, exists, true);
+      const isMarked = mayInsert && isObject(stored);
+      if (isMarked) markOwn(stored);
       let value: unknown;
       try {
         value = exists ? load(stored, name) : checkObject("initial", initial(key));
@@ -359,7 +364,7 @@ function asValueDefinition(
         if (!exists || check === undefined) throw failure;
         return [deleteUnread(run, arg, context, failure), 1, undefined, 1];
       }
-      if (value !== stored) {
+      if (value !== stored || (isMarked && !copyInserted(stored))) {
         // Without the copy, commands would change any default object that is shared between keys.
         value = copyValue(value);
         setWorkingValue(outer as CommandContext, value);

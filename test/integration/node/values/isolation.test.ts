@@ -382,6 +382,48 @@ it("a query cannot change a default that upgrade has added", async () => {
   expect([await user.tag(), await user.tag(), DEFAULTS.tags]).toEqual([1, 1, []]);
 });
 
+it.each([
+  { others: "plain objects", more: () => ({}) },
+  { others: "a RegExp and a large Map", more: () => ({ name: /a/, players: players(CHUNKED) }) },
+])("a command cannot change a default that upgrade has put beside $others", async ({ more }) => {
+  const NO_TAGS: string[] = [];
+  const User = defineModel({
+    initial: () => ({ profile: {}, ...more() }) as Loose,
+    upgrade(stored: Loose) {
+      stored.profile.tags ??= NO_TAGS;
+      return stored;
+    },
+    commands: { create() {}, tag: (user: Loose, tag: string) => user.profile.tags.push(tag) },
+    queries: { get: (user: Loose) => user },
+  });
+  const users = await node.kv.openKeyspace(`k${keyspaces++}`, User);
+  const [ada, bob, cyd] = [users.at("ada"), users.at("bob"), users.at("cyd")];
+  await Promise.all([ada.create(), bob.create()]);
+  await ada.tag("a");
+  await node.kv.transaction((tx) => tx.command(users, "bob", { tag: "b" }));
+  await Promise.all([cyd.create(), cyd.tag("c"), cyd.tag("d")]);
+  expect(NO_TAGS).toEqual([]);
+  expect(await Promise.all([ada, bob, cyd].map((user) => user.get()))).toEqual(
+    [["a"], ["b"], ["c", "d"]].map((tags) => ({ profile: { tags }, ...more() })),
+  );
+});
+
+it("nor one that it has put into a large Map", async () => {
+  const NO_TAGS = new Set<string>();
+  const Team = defineModel({
+    initial: () => ({ players: players(CHUNKED) }) as Loose,
+    upgrade(stored: Loose) {
+      stored.players.get(1).tags ??= NO_TAGS;
+      return stored;
+    },
+    commands: { create() {}, tag: (team: Loose) => team.players.get(1).tags.add("new").size },
+    queries: {},
+  });
+  const team = (await node.kv.openKeyspace(`k${keyspaces++}`, Team)).at("red");
+  await team.create();
+  expect([await team.tag(), NO_TAGS.size]).toEqual([1, 0]);
+});
+
 it("a query in a listing cannot change the argument of the next key's", async () => {
   const Item = defineModel({
     initial: () => ({}),
