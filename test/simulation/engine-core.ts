@@ -1,5 +1,7 @@
 /** The base class of the simulated engine. */
+
 import { decodeValue } from "../../ts/base/codec/value.ts";
+import { seedRpcTimeout } from "../../ts/cluster/membership/joining.ts";
 import type { OnEvents } from "../../ts/replica/addon/engine.ts";
 import { LEASE_FOREVER, LEASE_TICK_MS, PEER_STATE } from "../../ts/replica/addon/frames.ts";
 import {
@@ -63,6 +65,9 @@ export interface OpenGroup {
   } | null;
 }
 
+/** The timeout of a call to a seed, at the default heartbeat interval. */
+export const SEED_WAIT_MS = seedRpcTimeout({ heartbeatInterval: 250 });
+
 /** A node's open groups, apply positions, leases and event queue. */
 export abstract class EngineCore {
   readonly world: World;
@@ -75,6 +80,7 @@ export abstract class EngineCore {
   haltedAt = 0;
   protected readonly onEvents: OnEvents;
   readonly openedAt: number;
+  private firstReplicaAt = Number.POSITIVE_INFINITY;
   protected readonly memory = new ArrayBuffer(SLOTS * 8);
   protected readonly slots = new Int32Array(this.memory);
   readonly open = new Map<number, OpenGroup>();
@@ -105,6 +111,14 @@ export abstract class EngineCore {
     this.awakeSince = world.time.now;
     disk.incarnation++;
     this.renewLeases();
+  }
+
+  /**
+   * Since when the process counts towards a majority. It opens no replica before its seeds have
+   * answered or timed out, which is part of its start and not of a failover.
+   */
+  get votesSince(): number {
+    return Math.max(this.awakeSince, Math.min(this.firstReplicaAt, this.openedAt + SEED_WAIT_MS));
   }
 
   get node(): number {
@@ -423,6 +437,7 @@ export abstract class EngineCore {
       openedAt: this.world.groups.get(group)?.log.length ?? 0,
     };
     this.open.set(group, open);
+    this.firstReplicaAt = Math.min(this.firstReplicaAt, this.world.time.now);
     // Delivered with the next event.
     if (bound) this.queue.push(events.bound(group));
     return open;

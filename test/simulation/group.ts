@@ -97,13 +97,13 @@ export class SimulatedGroup {
     return this.hasMajority && this.world.engine(this.leader)?.leads(this) === true;
   }
 
-  /** Since when a majority of voters has been alive, joined and unpaused, or `Infinity`. */
+  /** Since when a majority of voters has been started, joined and unpaused, or `Infinity`. */
   get majoritySince(): number {
     const { voters, world } = this;
     const since = voters.map((node) => {
       const engine = world.engine(node);
       const isThere = engine?.isAwake && engine.disk.cluster !== 0;
-      return isThere ? engine.awakeSince : Number.POSITIVE_INFINITY;
+      return isThere ? engine.votesSince : Number.POSITIVE_INFINITY;
     });
     return since.sort((a, b) => a - b)[Math.floor(voters.length / 2)] ?? Number.POSITIVE_INFINITY;
   }

@@ -1,6 +1,6 @@
 /**
  * A group with a live, unpaused majority accepts commands again soon after any fault
- * (docs/guide/guarantees.md).
+ * (docs/internals/guarantees.md).
  */
 import { FIRST_GROUP as DIRECTORY } from "../../../ts/cluster/placement/state.ts";
 import type { SimulatedGroup } from "../group.ts";
