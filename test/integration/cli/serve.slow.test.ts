@@ -50,6 +50,24 @@ test("SIGTERM stops a server that is waiting for its seeds", async () => {
   expect(await server.ended).toMatchObject({ code: 0, output: "" });
 });
 
+test("a server that has replaced the seed of frozen members fails when they continue", async () => {
+  const [seed] = (await freeAddresses(1)) as [string];
+  const atSeed = ["--listen", seed, "--seeds", seed];
+  const first = await serve(atSeed);
+  const survivors = await Promise.all([1, 2].map(() => serve(["--seeds", seed])));
+  const isSpare = ["safe-to-stop", first.node, "--connect", first.admin];
+  await expect.poll(async () => (await raftKv(isSpare)).code).toBe(0);
+  for (const { process } of survivors) process.kill("SIGSTOP");
+  first.process.kill("SIGKILL");
+  await first.ended;
+  const second = await serve(atSeed);
+  for (const { process } of survivors) process.kill("SIGCONT");
+  expect(await second.ended).toMatchObject({
+    code: 1,
+    errors: expect.stringMatching(/"CLUSTER_MISMATCH".*founded by mistake/),
+  });
+});
+
 test("a port or directory in use is reported in one line", async () => {
   const data = ["--data", scratchDirectory()];
   const { address } = await serve(data);
