@@ -18,6 +18,9 @@ export const FORWARD_ATTEMPTS_MAX = 4;
 export const HELLO_WAIT_MS = 5_000;
 /** How long a node may be silent before its peers consider it down. */
 export const SILENT_MS = 1_000;
+/** How long a replaced leader's response is waited for, as `FORMER_LEADER_WAIT` of the engine. */
+const FORMER_LEADER_WAIT_MS = 200;
+const LEADER_POLL_MS = 20;
 
 interface Batch {
   readonly bytes: Uint8Array;
@@ -153,7 +156,9 @@ export class CommandLogForwarder implements Forwarder {
         const isKnown = engine.openedAt < there.haltedAt;
         const wait = isKnown ? SILENT_MS : HELLO_WAIT_MS;
         time.schedule(engine.owner, SILENT_MS, () => engine.findSuccessor(this.group));
-        time.schedule(undefined, wait, () => over(() => this.refuse(records, isKnown)));
+        this.awaitSilentPeer(to, time.now + wait, (isReplaced) =>
+          over(() => this.refuse(records, isKnown || isReplaced)),
+        );
         return;
       }
       const group = world.groups.get(this.group);
@@ -176,6 +181,17 @@ export class CommandLogForwarder implements Forwarder {
         else this.forward(entry, records, attempt + 1, leaderHint === to ? 0 : leaderHint, epoch);
       });
     });
+  }
+
+  /** Waits until `until`, or only briefly once the local replica knows another leader. */
+  private awaitSilentPeer(to: number, until: number, then: (isReplaced: boolean) => void): void {
+    const { time } = this.world;
+    const leader = this.engine.knownLeader(this.group);
+    const left = until - time.now;
+    if (left <= FORMER_LEADER_WAIT_MS) time.schedule(undefined, left, () => then(false));
+    else if (leader !== 0 && leader !== to)
+      time.schedule(undefined, FORMER_LEADER_WAIT_MS, () => then(true));
+    else time.schedule(undefined, LEADER_POLL_MS, () => this.awaitSilentPeer(to, until, then));
   }
 
   private appendThere(

@@ -30,12 +30,13 @@ async function read(node: RaftKVNode) {
 }
 
 /** A cluster that stores 7, with a single seed. */
-async function cluster(survivorCount = 2) {
+async function cluster() {
   const seeds = await freeAddresses(1);
   const atSeed = { seeds, listen: seeds[0] };
-  const seed = await start(atSeed);
+  const seed = await start({ ...atSeed, dataDir: scratchDirectory() });
   await (await open(seed)).command("key", 7);
-  const others = Array.from({ length: survivorCount }, () => ({
+  const others = (await freeAddresses(2)).map((listen) => ({
+    listen,
     seeds,
     dataDir: scratchDirectory(),
   }));
@@ -43,7 +44,7 @@ async function cluster(survivorCount = 2) {
   for (const node of survivors) await open(node);
   await eventually("all voters in every group", async () =>
     (await seed.fleet.admin.groups()).every(
-      ({ members, state }) => members.length === 1 + survivorCount && state === "ok",
+      ({ members, state }) => members.length === 3 && state === "ok",
     ),
   );
   return { seed, survivors, others, seeds, atSeed };
