@@ -79,8 +79,11 @@ export function snapshotText({ group, node, task, to, progress }: SnapshotView):
 export function upgradeText(view: UpgradeView): string {
   const { featureLevel, newestLevel, rollbackTo, waitsFor, finalizesAt } = view;
   const until = finalizesAt === null ? "" : ` until ${finalizesAt.slice(0, 19)}Z`;
+  const unless = view.rollbackWaitsForRestore ? " until the restore is finished or abandoned" : "";
   const rollback =
-    rollbackTo === null ? "no rollback is possible" : `can roll back to ${rollbackTo}${until}`;
+    rollbackTo === null
+      ? `no rollback is possible${unless}`
+      : `can roll back to ${rollbackTo}${until}`;
   const next =
     waitsFor.length === 0 ? "" : `; level ${newestLevel} waits for ${waitsFor.join(", ")}`;
   return `feature level ${featureLevel}, ${rollback}${next}`;

@@ -105,6 +105,8 @@ export interface UpgradeView {
   readonly newestLevel: number;
   /** The release to which a rolling restart can return, or `null` if there is none. */
   readonly rollbackTo: string | null;
+  /** Set if only an unfinished restore prevents a rollback. */
+  readonly rollbackWaitsForRestore?: true;
   /** The members that must be upgraded or removed before the level can rise. */
   readonly waitsFor: readonly string[];
   /** When the level will rise by itself, in ISO 8601, or `null` if no rise is scheduled. */

@@ -25,6 +25,11 @@ export function hintFor(name: string, all: readonly { readonly name: string }[])
   return near === null ? "" : ` Did you mean ${near}?`;
 }
 
+/** The error for a location or for options that cannot be followed. */
+export function refusal(message: string, keyspace?: string): RaftKVError {
+  return new RaftKVError("INVALID_ARGUMENT", message, { keyspace, outcome: "not applied" });
+}
+
 /** The error for an operation whose signal was aborted. */
 export function aborted(): RaftKVError {
   return new RaftKVError("ABORTED", "the backup operation was aborted by its signal");
@@ -36,9 +41,6 @@ export function toBackupError(signal: AbortSignal | undefined, error: unknown): 
   if (signal?.aborted === true) return aborted();
   return backupFailed("the backup operation failed", error);
 }
-
-/** Why a restore stops that no longer owns its keys. */
-export const SUPERSEDED = "it was abandoned or a later restore took over its keys";
 
 /** How to continue after an interrupted restore without the rest of its data. */
 export const ABANDON_ADVICE =

@@ -3,7 +3,7 @@
 import { basename, dirname } from "node:path";
 import { RaftKVError } from "../base/errors.ts";
 import type { HashRange } from "../shard/protocol/status.ts";
-import { toBackupError } from "./common.ts";
+import { refusal, toBackupError } from "./common.ts";
 import { MANIFEST_FILE } from "./format.ts";
 import { type PointSelection, SelectedPoint } from "./points/select.ts";
 import type { EntryChunk } from "./ports.ts";
@@ -88,7 +88,7 @@ function checkNotFuture(time: number | undefined, { finishedAt }: BackupView): v
   const now = Date.now();
   if (time === undefined || time <= Math.max(now, Date.parse(finishedAt))) return;
   const message = `the time ${new Date(time).toISOString()} is in the future: it is now ${new Date(now).toISOString()}. Check its date, zone and unit, or omit it for the newest state`;
-  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw refusal(message);
 }
 
 /** The code is the documented one for any missing file of a backup. */
@@ -132,7 +132,7 @@ async function laterPoint(
   const { clusterId, finishedAt } = point.view;
   if (clusterId === backup.clusterId) return Date.parse(finishedAt) > savedAt ? point : undefined;
   const message = `${storage.location} has a backup of one cluster and restore points of another. For the backup, give the time ${backup.finishedAt}; for the points, use ${point.location}`;
-  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw refusal(message);
 }
 
 /** Opens a backup for the duration of `use`. */

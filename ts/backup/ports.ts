@@ -5,7 +5,7 @@
 
 import { type GroupOverrides, pickOverrides } from "../base/group-overrides.ts";
 import type { IndexDefinition } from "../base/indexes/definition.ts";
-import type { RestoreHold } from "../cluster/directory/state.ts";
+import type { RestoreHold } from "../base/restore-hold.ts";
 import type { ConflictRule } from "../shard/protocol/requests.ts";
 import type { ChangeBase, ChunkBatch, EntryChunk } from "../shard/protocol/scan.ts";
 import type { HashRange } from "../shard/protocol/status.ts";
@@ -56,6 +56,8 @@ export interface NamedRange extends HashRange {
 /** A keyspace that may be saved. */
 export interface SourceKeyspace extends KeyspaceDescription, Registration {
   readonly shards: readonly NamedRange[];
+  /** Set once an import has written to it. */
+  readonly wasImported?: true;
 }
 
 /** The cluster that is being backed up. */
@@ -92,6 +94,8 @@ export interface OpenedRange {
   readonly delta?: { readonly isUnchanged: boolean };
   /** Set if calls of an `untilDone` hook were pending; see `hookCallsOf`. */
   readonly hasHookCalls?: true;
+  /** Set if a consensus group had the hold of a restore. */
+  readonly isHeld?: true;
 }
 
 /** The ID under which a scan's pending hook calls can be read, until its last entry has been. */

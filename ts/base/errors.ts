@@ -98,6 +98,7 @@ const ACTIONS = {
   QUERY_FAILED: "fix",
   RESTORE_CONFLICT: "fix",
   RESTORE_IN_PROGRESS: "retry",
+  RESTORE_SUPERSEDED: "fix",
   SESSION_EXPIRED: "retry",
   SHARD_BUSY: "retry",
   SHARD_TRANSITION_TIMEOUT: "retry",

@@ -192,7 +192,7 @@ test("untouched groups are no data, and their unfinished restore pauses the poin
   };
   await expect(node.fleet.admin.restore(backup.to, { onProgress })).rejects.toThrow("interrupted");
   expect(await node.fleet.admin.status()).toMatchObject({
-    problems: [expect.stringContaining("the restore of the consensus group numbers")],
+    problems: [expect.stringContaining("the backups of group:numbers wait for the restore")],
     restorePoints: { state: "restoring", last: null },
   });
   await node.fleet.admin.restore(backup.to);

@@ -1,7 +1,11 @@
 /** What each option of a restore does to each built-in part, and where it refuses to guess. */
+import { readdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
+import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
+import { importRecords } from "../../../ts/admin/import-export/import.ts";
+import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
 import { openBackup } from "../../../ts/backup/open.ts";
 import { planRestore } from "../../../ts/backup/restoring/restore-plan.ts";
 import { Deadline } from "../../../ts/base/flow/deadline.ts";
@@ -13,6 +17,7 @@ import {
   type RestoreOptions,
 } from "../../../ts/index.ts";
 import * as parts from "../../../ts/parts/index.ts";
+import { linesOf } from "../import-export/support.ts";
 import { lifecycleOf } from "../node/support/internals.ts";
 import { adderModule } from "../node/support/modules.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
@@ -396,6 +401,77 @@ it.each<RestoreOptions>([{}, { overwrite: true }])(
     expect(await usage.queryMany(["saved", "lost", "both"], null)).toEqual([1, 1, 2]);
   },
 );
+
+it("keeps the ID of a transaction whose write an import has brought back", async () => {
+  const { kv, fleet } = node;
+  const name = `imported${names++}`;
+  let store = await openStore<number>({ kv, name });
+  const feed = (key: string) =>
+    store
+      .atomic()
+      .increment(key, 1)
+      .commit({ id: `${name} ${key}` });
+  await feed("saved");
+  const directory = await backUp(node, [name]);
+  await feed("exported");
+  await feed("lost");
+  await kv.deregisterKeyspace(name);
+  store = await openStore<number>({ kv, name });
+  const lines = Readable.from([Buffer.from(linesOf([{ key: "exported", value: 1 }]))]);
+  await importRecords(
+    new JsonLinesSource(lines, "input"),
+    new ClusterTarget(lifecycleOf(node).adminPorts()),
+    { keyspace: { name, policy: {}, replicas: 1 }, isStore: true },
+    { overwrite: false, isDryRun: false, onProgress: () => undefined },
+  );
+  await fleet.admin.restore(directory, { overwrite: true });
+  const keys = ["saved", "exported", "lost"];
+  for (const key of keys) await feed(key);
+  expect(await store.getMany(keys)).toEqual([1, 1, 1]);
+});
+
+it("leaves a computation its lease, also while the cache is blocked, but drops its result", async () => {
+  const { kv, fleet } = node;
+  const name = `computed${names++}`;
+  // Two handles stand for two processes.
+  const open = () => parts.openCache(name, { kv, lifetime: HOUR_MS, lease: 600_000 });
+  const [first, second] = [await open(), await open()];
+  await first.set("saved", 1);
+  const directory = await backUp(node, [name]);
+  const [begun, result] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()];
+  const running = first.wrap("key", () => {
+    begun.resolve();
+    return result.promise;
+  });
+  await begun.promise;
+  const { release } = ClusterTarget.prototype;
+  using held = vi.spyOn(ClusterTarget.prototype, "release");
+  held.mockImplementation(async function (this: ClusterTarget, ...given) {
+    const ports = lifecycleOf(node).adminPorts();
+    const { kept } = (await ports.query(name, "key", null)) as { kept: { id: string } };
+    const renewal = { type: "renew", id: kept.id, lifetime: HOUR_MS };
+    expect(await ports.command(name, "key", renewal)).toBe(true);
+    return release.apply(this, given);
+  });
+  const { keyspaces } = await fleet.admin.restore(directory, { exact: true, keyspaces: [name] });
+  expect(keyspaces).toMatchObject([{ deleted: 0 }]);
+  const waiting = second.wrap("key", () => "from the restored data");
+  result.resolve("from the undone data");
+  expect([await running, await waiting]).toEqual([
+    "from the undone data",
+    "from the restored data",
+  ]);
+});
+
+it("refuses a backup into a data directory, also another node's and through a link", async () => {
+  const [dataDir, link] = [scratchDirectory(), join(scratchDirectory(), "link")];
+  const own = await openNode({ dataDir });
+  symlinkSync(join(dataDir, "log"), link);
+  for (const { fleet } of [own, node])
+    for (const location of [join(dataDir, "backups", "today"), join(link, "today")])
+      await expect(fleet.admin.backup(location)).rejects.toMatchObject(refused("data directory"));
+  expect(readdirSync(dataDir)).not.toContain("backups");
+});
 
 it("asks what exact means for a newer keyspace, and for one that the backup lacks", async () => {
   const own = await openNode();

@@ -8,6 +8,7 @@ import { remoteOf } from "../admin/support/requests.ts";
 import { startCluster } from "../node/support/cluster.ts";
 import { newNode, openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { fleetOf, waitForPlacement } from "../node/support/placement.ts";
+import { addCheckedPoint, newStorage } from "./points/support.ts";
 
 const module: DataModule<unknown, unknown, unknown, null, unknown> = {
   init: () => "initial",
@@ -80,10 +81,14 @@ it("treats an equal, a different and an unused state as it treats keys", async (
     group: "numbers",
     ...NOT_APPLIED,
   });
+  const storage = newStorage();
+  await addCheckedPoint(node, storage);
   expect(await restore({ exact: true, dryRun: true })).toMatchObject([{ overwritten: 1 }]);
   expect(await stateOf(node)).toBe(2);
   expect(await restore({ overwrite: true })).toMatchObject([{ overwritten: 1 }]);
   expect(await fleet.command("numbers", 3)).toBe(1);
+  // This one has the deletion of the hold among its changes.
+  await addCheckedPoint(node, storage);
   for (const options of [{ as: "other" }, { prefix: "a" }])
     await expect(restore(options)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
 
@@ -130,6 +135,32 @@ it("restores a state that no command could carry, without RaftKV.init", async ()
   await to.fleet.admin.restore(directory);
   await to.fleet.command("pages", 20, { timeout: 60_000 });
   expect(await stateOf(to, "pages")).toBe(21 * 1024 * 1024);
+});
+
+it("keeps a group blocked across a restart, and abandons that without RaftKV.init", async () => {
+  const [dataDir, directory] = [scratchDirectory(), newDirectory()];
+  const start = async () => {
+    const node = newNode({ dataDir });
+    await node.fleet.activate("zone");
+    await node.fleet.bindGroupModule("numbers", module);
+    return node;
+  };
+  const before = await start();
+  await before.fleet.addConsensusGroup("numbers", 1, { module });
+  await before.fleet.command("numbers", 1);
+  await before.fleet.admin.backup(directory);
+  const onProgress = ({ step }: { step: string }) => {
+    if (step === "place") throw new Error("interrupted");
+  };
+  const restore = before.fleet.admin.restore(directory, { overwrite: true, onProgress });
+  await expect(restore).rejects.toThrow("abandon-restore");
+  await before.close();
+  const node = await start();
+  expect(await stateOf(node)).toBe(1);
+  const write = () => node.fleet.command("numbers", 2, { timeout: 300 });
+  await expect(write()).rejects.toMatchObject({ code: "RESTORE_IN_PROGRESS", ...NOT_APPLIED });
+  expect(await node.fleet.admin.abandonRestore()).toEqual(["group:numbers"]);
+  expect(await write()).toBe(1);
 });
 
 it("saves a group whose module no process has bound", async () => {

@@ -7,7 +7,7 @@ import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { importRecords } from "../../../ts/admin/import-export/import.ts";
 import { JsonLinesSource } from "../../../ts/admin/import-export/json-lines.ts";
 import { TransactionRouter } from "../../../ts/calls/transactions/router.ts";
-import { openStore, RaftKVError, type RestoreOptions } from "../../../ts/index.ts";
+import { type DataModule, openStore, RaftKVError, type RestoreOptions } from "../../../ts/index.ts";
 import type { LocalKeyspaces } from "../../../ts/node/keyspaces/local-keyspaces.ts";
 import { scopeOf } from "../../../ts/shard/protocol/restore-scope.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
@@ -168,7 +168,58 @@ test("a later leader that has not heard of the hold takes no write", async () =>
 
   // A restore that has lost its hold must not report success.
   await admin.abandonRestore();
-  await expectCode(() => target.release(held, "restore"), "BACKUP_FAILED");
+  await expectCode(() => target.release(held, "restore"), "RESTORE_SUPERSEDED");
+});
+
+test("an interrupted restore blocks a group on every leader, until it ends", async () => {
+  const [first, second] = cluster.nodes;
+  const { admin } = first!.fleet;
+  const module: DataModule<number, number, number, null, number> = {
+    init: () => 0,
+    command: (sum, amount) => [sum + amount, sum + amount],
+    query: (sum) => sum,
+  };
+  for (const { fleet } of cluster.nodes)
+    for (const name of ["sum", "spared"]) await fleet.bindGroupModule(name, module);
+  for (const name of ["sum", "spared"]) await first!.fleet.addConsensusGroup(name, 3, { module });
+  await cluster.settled();
+  const backUp = async (group: string) => {
+    const directory = join(scratchDirectory(), "backup");
+    const { keys } = await admin.backup(directory, { keyspaces: [`group:${group}`] });
+    return { directory, keys };
+  };
+  await first!.fleet.command("sum", 1);
+  const { directory } = await backUp("sum");
+  const onProgress = ({ step }: { step: string }) => {
+    if (step === "place") throw new Error("interrupted");
+  };
+  const interrupt = () =>
+    expectCode(() => admin.restore(directory, { exact: true, onProgress }), "BACKUP_FAILED");
+  await admin.transferLeader("sum", first!.name);
+  await interrupt();
+  const backup = expectBlocked(() => backUp("sum"));
+  const writes = cluster.nodes.map(
+    ({ fleet }) =>
+      () =>
+        fleet.command("sum", 10, BRIEFLY),
+  );
+  await expectBlocked(...writes);
+  await admin.transferLeader("sum", second!.name);
+  await expectBlocked(...writes);
+  expect(await first!.fleet.query("sum", null)).toBe(1);
+  await first!.fleet.command("spared", 1);
+  await backUp("spared");
+  expect((await admin.status()).problems.join()).toMatch(/writes.* group:sum wait .*abandon/);
+  await backup;
+
+  const waiting = cluster.nodes.map(({ fleet }) => fleet.command("sum", 100));
+  await admin.restore(directory, { exact: true });
+  await Promise.all(waiting);
+  expect(await first!.fleet.query("sum", null)).toBe(301);
+  await interrupt();
+  expect(await admin.abandonRestore()).toEqual(["group:sum"]);
+  await first!.fleet.command("sum", 1, BRIEFLY);
+  expect(await backUp("sum")).toMatchObject({ keys: 1 });
 });
 
 test("a keyspace that cannot be held or released does not leave the others blocked", async () => {

@@ -2,14 +2,23 @@
 
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { ShardIdCalls } from "../../../ts/admin/backup/shard-ids.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
+import { upgradeText } from "../../../ts/admin/format.ts";
+import * as upgrade from "../../../ts/admin/operations/upgrade.ts";
 import type { AdminPorts } from "../../../ts/admin/ports.ts";
-import { openStore, type RestoreOptions } from "../../../ts/index.ts";
+import { groupById } from "../../../ts/cluster/placement/state.ts";
+import { type DataModule, openStore, type RestoreOptions } from "../../../ts/index.ts";
+import { NodeAdminPorts } from "../../../ts/node/wiring/admin-ports.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../../ts/shard/protocol/transaction-record.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { lifecycleOf } from "../node/support/internals.ts";
+import { adderModule } from "../node/support/modules.ts";
 import { scratchDirectory } from "../node/support/nodes.ts";
+import { fleetOf } from "../node/support/placement.ts";
 
+const { upgradeView } = upgrade;
 const BRIEFLY = { timeout: 300 };
 
 let cluster: TestCluster;
@@ -35,28 +44,14 @@ async function openSaved(name: string) {
   const restore = (options: RestoreOptions) =>
     admin.restore(directory, { keyspaces: [name], ...options });
   /** Runs a restore up to its first write. Returns a function that lets it continue. */
-  const start = async (options: RestoreOptions) => {
-    const [reached, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
-    const spy = vi.spyOn(ClusterTarget.prototype, "place");
-    spy.mockImplementationOnce(async function (this: ClusterTarget, ...args) {
-      spy.mockRestore();
-      reached.resolve();
-      await resumed.promise;
-      return this.place(...args);
-    });
-    const running = restore(options);
-    await Promise.race([reached.promise, running]);
-    return () => {
-      resumed.resolve();
-      return running;
-    };
-  };
+  const start = (options: RestoreOptions) =>
+    freeze(() => restore(options), ClusterTarget.prototype, "place");
   const holds = async () => (await admin.status()).problems.filter((it) => it.includes(name));
   return { store, admin, restore, start, holds };
 }
 
 async function expectStopped(resume: () => Promise<unknown>): Promise<void> {
-  const { message } = await expectCode(resume, "BACKUP_FAILED");
+  const { message } = await expectCode(resume, "RESTORE_SUPERSEDED");
   expect(message).toMatch(/abandoned or a later restore took over its keys$/);
 }
 
@@ -126,21 +121,118 @@ test("status tells unfinished restores apart, without their prefixes or location
   expect(await holds()).toEqual([]);
 });
 
-test("the leader refuses a restore whose member has not heard that it was abandoned", async () => {
-  const { store, admin, start } = await openSaved("stale");
+/** Runs a restore until it has checked its claim and is about to send. Returns how to wake it. */
+async function freeze(restore: () => Promise<unknown>, ...at: Parameters<typeof pauseAt>) {
+  const { reached, resume } = pauseAt(...at);
+  const running = restore();
+  await Promise.race([reached, running]);
+  return () => {
+    resume();
+    return running;
+  };
+}
+
+function pauseAt(prototype: object, method: string, isIt = (..._: never[]) => true) {
+  const [reached, resumed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const methods = prototype as Record<string, (...args: never[]) => Promise<unknown>>;
+  const original = methods[method]!;
+  const spy = vi.spyOn(methods, method).mockImplementation(async function (this: object, ...args) {
+    if (isIt(...args)) {
+      spy.mockRestore();
+      reached.resolve();
+      await resumed.promise;
+    }
+    return original.apply(this, args);
+  });
+  return { reached: reached.promise, resume: resumed.resolve };
+}
+
+const isWrite = (_: number, command: object) => "owner" in command;
+
+test.each([true, false])(
+  "the leader refuses the keys of a restore that froze and was abandoned (overwrite: %s)",
+  async (overwrite) => {
+    const { store, admin, restore } = await openSaved(`frozen-${overwrite}`);
+    const run = () => restore({ overwrite });
+    const wake = await freeze(run, NodeAdminPorts.prototype, "shardCommand", isWrite);
+    await admin.abandonRestore();
+    await expectStopped(wake);
+    expect(await store.count()).toBe(0);
+  },
+);
+
+test.each(["command", "transaction"])(
+  "a frozen restore does not forget the ID of a %s that was fed again after a later one",
+  async (form) => {
+    const { kv, fleet } = cluster.nodes[0]!;
+    const [name, other, id] = [`sums-${form}`, `other-${form}`, `later ${form}`];
+    const sums = await kv.openKeyspace(name, adderModule);
+    await kv.openKeyspace(other, adderModule);
+    const feed = () =>
+      form === "command"
+        ? sums.command("a", 1, { id })
+        : kv.atomic().command(sums, "a", 1).commit({ id });
+    const directory = join(scratchDirectory(), "backup");
+    await fleet.admin.backup(directory, { keyspaces: [name, other] });
+    await feed();
+    const restore = (...keyspaces: string[]) =>
+      fleet.admin.restore(directory, { keyspaces, exact: true });
+    const isIds = (group: number, command: object) =>
+      isWrite(group, command) &&
+      groupById(fleetOf(cluster.nodes[0]!), group)?.settings.keyspace === TRANSACTION_IDS_KEYSPACE;
+    const at: Parameters<typeof pauseAt> =
+      form === "command"
+        ? [ShardIdCalls.prototype, "write"]
+        : [NodeAdminPorts.prototype, "shardCommand", isIds];
+    const wake = await freeze(() => restore(name, other), ...at);
+    // The frozen restore keeps its claim on the other keyspace.
+    await restore(name);
+    await feed();
+    await expectStopped(wake);
+    await feed();
+    expect(await sums.query("a", null)).toBe(1);
+  },
+);
+
+test.each([true, false])(
+  "a frozen restore of a group writes nothing after a later one (overwrite: %s)",
+  async (overwrite) => {
+    const { fleet } = cluster.nodes[0]!;
+    const name = `group-${overwrite}`;
+    const module: DataModule<number, number, null, null, number> = {
+      init: () => 0,
+      command: (_, next) => [null, next],
+      query: (state) => state,
+    };
+    const keyspaces = [`group:${name}`];
+    const [unused, used] = [join(scratchDirectory(), "a"), join(scratchDirectory(), "b")];
+    await fleet.addConsensusGroup(name, 1, { module });
+    await fleet.admin.backup(unused, { keyspaces });
+    await fleet.command(name, 1);
+    await fleet.admin.backup(used, { keyspaces });
+    const reset = () => fleet.admin.restore(unused, { exact: true });
+    await reset();
+    const run = () => fleet.admin.restore(used, { overwrite });
+    const wake = await freeze(run, NodeAdminPorts.prototype, "shardCommand", isWrite);
+    await reset();
+    await expectStopped(wake);
+    expect(await fleet.query(name, null)).toBe(0);
+  },
+);
+
+test("status offers no rollback while a restore is unfinished", async () => {
+  const { admin, start } = await openSaved("rollback");
+  // A new cluster starts at its own level, which may rule out a rollback for good.
+  vi.spyOn(upgrade, "upgradeView").mockImplementation((fleet) => ({
+    ...upgradeView(fleet),
+    rollbackTo: "0.5.0",
+  }));
   const resume = await start({ overwrite: true });
-  const ports = lifecycleOf(cluster.nodes[0]!).adminPorts();
-  const stale = ports.directory();
-  await admin.abandonRestore();
-  await store.set("secret/0", 2);
-  const shared: AdminPorts = Object.getPrototypeOf(ports);
-  const lag = vi.spyOn(shared, "directory").mockReturnValue(stale);
-  const sent = vi.spyOn(shared, "shardCommand");
-  const stopped = expectStopped(resume);
-  await expect.poll(() => sent.mock.settledResults[0]?.type).toBe("fulfilled");
-  lag.mockRestore();
-  await stopped;
-  expect(await store.get("secret/0")).toBe(2);
+  const during = (await admin.status()).upgrade!;
+  expect(during.rollbackTo).toBeNull();
+  expect(upgradeText(during)).toContain("until the restore is finished or abandoned");
+  await resume();
+  expect((await admin.status()).upgrade?.rollbackTo).toBe("0.5.0");
 });
 
 test("the leader refuses a former restore's exchange of unique terms", async () => {

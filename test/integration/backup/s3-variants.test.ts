@@ -5,14 +5,21 @@ import { createServer, type IncomingMessage, setGlobalProxyFromEnv } from "node:
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { oldestNumber } from "../../../ts/backup/points/catalog.ts";
+import { expirePoints } from "../../../ts/backup/points/expire.ts";
+import { seriesFolder } from "../../../ts/backup/points/names.ts";
+import { isOutOfSpace } from "../../../ts/backup/storage/errors.ts";
+import { openStore } from "../../../ts/index.ts";
 import { expectCode } from "../node/support/errors.ts";
+import { openNode } from "../node/support/nodes.ts";
 import { scratchDirectory } from "../process/support/programs.ts";
+import { writeNext } from "./points/support.ts";
 import { s3Environment } from "./support/minio.ts";
 import { useEnvironment } from "./support/s3.ts";
 import { MIB, namesIn, storageAt } from "./support/storage-contract.ts";
 
-type Reply = readonly [status: number, body: string];
-type Answer = (request: IncomingMessage, query: URLSearchParams) => Reply;
+type Reply = readonly [status: number, body: string | Buffer];
+type Answer = (request: IncomingMessage, query: URLSearchParams, body: Buffer) => Reply;
 
 const LOCATION = "s3://bucket/shop";
 const STORED: Reply = [200, ""];
@@ -34,10 +41,11 @@ const next = (token: string) => `<NextContinuationToken>${token}</NextContinuati
 async function serve(answer: Answer): Promise<{ endpoint: string; requests: () => number }> {
   let requests = 0;
   const server = createServer(async (request, response) => {
-    await request.toArray();
+    const sent = Buffer.concat(await request.toArray());
     requests++;
-    const [status, body] = answer(request, new URL(request.url!, "http://store").searchParams);
-    response.writeHead(status, { etag: '"1"' }).end(body);
+    const { searchParams } = new URL(request.url!, "http://store");
+    const [status, body] = answer(request, searchParams, sent);
+    response.writeHead(status, { etag: '"1"', "content-length": body.length }).end(body);
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   onTestFinished(() => server.close().closeAllConnections());
@@ -123,6 +131,54 @@ test("a directory bucket, which lists only folders, is listed by any prefix", as
   expect(await namesIn(storage, "b")).toEqual(["b"]);
   expect(bucket.requests()).toBe(4);
   await expectCode(() => namesIn(storage, "refused/a"), "BACKUP_FAILED");
+});
+
+test("a point in a directory bucket lists no folder that grows with the history", async () => {
+  const stored = new Map<string, Buffer>();
+  const listed = new Set<string>();
+  await useBucket(({ method, url }, query, body) => {
+    const [key, prefix] = [url!.split("?")[0]!.slice("/bucket/".length), query.get("prefix")];
+    if (prefix !== null) {
+      if (!prefix.endsWith("/")) return refusal(400, "InvalidRequest");
+      listed.add(prefix.split("/").at(-2)!);
+      const found = [...stored].filter(([name]) => name.startsWith(prefix));
+      const entry = ([name, { length }]: [string, Buffer]) =>
+        `<Contents><Key>${name}</Key><Size>${length}</Size></Contents>`;
+      return page(...found.map(entry), LAST);
+    }
+    if (method === "PUT") stored.set(key, body);
+    else if (method === "DELETE") stored.delete(key);
+    else return stored.has(key) ? [200, stored.get(key)!] : refusal(404, "NoSuchKey");
+    return STORED;
+  });
+  const [node, storage] = [await openNode(), await storageAt(LOCATION)];
+  const store = await openStore({ kv: node.kv });
+  await store.setMany(Array.from({ length: 100 }, (_, key) => [key, "x".repeat(100)]));
+  const add = async () => {
+    await store.set("round", stored.size);
+    return writeNext(node, storage, { followsSuccess: true });
+  };
+  const { clusterId: series } = (await add()).point;
+  for (const now of [1, 2, 3].map((it) => Date.now() + it * 60_000)) {
+    await add();
+    await expirePoints(storage, { series, keepMs: 1, now });
+  }
+  listed.clear();
+  expect((await add()).incident).toBeUndefined();
+  expect(await oldestNumber(storage, seriesFolder(series), undefined)).toBe(4);
+  stored.delete([...stored.keys()].find((it) => it.endsWith(".entries"))!);
+  expect((await add()).incident).toContain("is missing");
+  expect([...listed]).toEqual(["oldest"]);
+  expect([...stored.keys()].filter((it) => it.includes("/oldest/"))).toHaveLength(2);
+});
+
+test.each([
+  [403, true],
+  [429, false],
+])("an exceeded quota with the status %i means a full store: %s", async (status, isFull) => {
+  await useBucket(() => refusal(status, "QuotaExceeded"), { AWS_MAX_ATTEMPTS: "1" });
+  const write = async () => (await storageAt(LOCATION)).write("a", Buffer.of(1));
+  expect(isOutOfSpace(await expectCode(write, "BACKUP_FAILED"))).toBe(isFull);
 });
 
 test("uploads have the checksum that Object Lock needs, unless it is turned off", async () => {

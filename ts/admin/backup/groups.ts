@@ -12,6 +12,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { checkOverrides, pickOverrides } from "../../base/group-overrides.ts";
 import { HASH_END } from "../../base/limits.ts";
 import { AUTOMATIC_POLICY } from "../../base/policy.ts";
+import { emptyReport } from "../../cluster/directory/commands.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import {
   type FleetGroup,
@@ -24,6 +25,11 @@ import type { AdminPorts } from "../ports.ts";
 /** Brings the local copy of the fleet up to date, with a command that changes nothing. */
 export function syncFleet(ports: AdminPorts): Promise<void> {
   return ports.fleetCommand({ type: "confirmTargets", targets: [] });
+}
+
+/** The same for the directory. */
+export async function syncDirectory(ports: AdminPorts): Promise<void> {
+  await ports.directoryCommand(emptyReport(Date.now()));
 }
 
 /** The groups that a backup can hold, and the others. */

@@ -1,7 +1,6 @@
 /** Sets and ends the holds of restores and imports, and keeps backups out of their scope. */
 
-import { SUPERSEDED } from "../../backup/common.ts";
-import { isSavedGroup } from "../../backup/group-names.ts";
+import { groupOf, isSavedGroup } from "../../backup/group-names.ts";
 import type {
   HeldKeyspace,
   Registration,
@@ -13,10 +12,9 @@ import type { BlockedKeys, KeyPrefix } from "../../base/codec/key-prefix.ts";
 import { isTransient, RaftKVError } from "../../base/errors.ts";
 import { Deadline, ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
+import { isClaimedBy, type RestoreClaim, type RestoreHold } from "../../base/restore-hold.ts";
 import { callError, DEFAULT_CALL_MS } from "../../calls/call.ts";
-import { emptyReport } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
-import type { RestoreClaim, RestoreHold } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { boundsOfPrefix } from "../../config/options/list-options.ts";
 import {
@@ -26,9 +24,10 @@ import {
   shardCommand,
 } from "../../shard/protocol/requests.ts";
 import { blocksKey } from "../../shard/protocol/restore-scope.ts";
-import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
 import type { AdminPorts } from "../ports.ts";
-import { findRegistered } from "./groups.ts";
+import { hasClaim } from "./claims.ts";
+import { changeGroupHold, holdOfGroup } from "./group-holds.ts";
+import { findRegistered, syncDirectory } from "./groups.ts";
 
 /** The claim that a request describes. */
 type OwnClaim = Omit<RestoreClaim, "since">;
@@ -44,7 +43,7 @@ export async function holdKeyspaces(
   signal: AbortSignal | undefined,
 ): Promise<void> {
   const blocking = keyspaces.filter((it) => blockedBy(ports, it));
-  if (blocking.length > 0) await checkMembers(ports);
+  if (blocking.length > 0 || keyspaces.some((it) => it.hasHookCalls)) await checkMembers(ports);
   const free = new Set<string>();
   const since = Date.now();
   try {
@@ -58,7 +57,9 @@ export async function holdKeyspaces(
       // The end of an import must not release an unfinished restore.
       return hold?.by === "restore" ? hold : { by, since };
     });
-    await Promise.all(blocking.map((keyspace) => drain(ports, keyspace, signal)));
+    await Promise.all(
+      blocking.filter(isKeyspace).map((keyspace) => drain(ports, keyspace, signal)),
+    );
   } catch (error) {
     // Nothing has been written, so one unavailable keyspace must not leave the others blocked.
     const undone = keyspaces.filter(({ name }) => free.has(name));
@@ -75,55 +76,42 @@ function afterStartOf(own: OwnClaim, earlier: RestoreClaim): RestoreClaim[] {
   return [isStopped ? { ...earlier, owner: null } : earlier];
 }
 
-/** Ends only the caller's own claims. @throws `BACKUP_FAILED` if a restore has lost one */
+/** Ends only the caller's own claims. @throws `RESTORE_SUPERSEDED` if a restore has lost one */
 export async function releaseKeyspaces(
   ports: AdminPorts,
   keyspaces: readonly HeldKeyspace[],
   by: RestoreHold["by"],
 ): Promise<void> {
   // A restore that has lost one keyspace is unfinished in all.
-  for (const keyspace of keyspaces) await checkOwner(ports, keyspace);
+  for (const keyspace of keyspaces) await checkedOwner(ports, keyspace);
   await changeHolds(ports, keyspaces, (hold, own, name) => {
     if (own.overwrites && !hold?.claims?.some((it) => isSame(it, own))) throw superseded(name);
     return without(hold, by, own);
   });
 }
 
-/** Refuses the write of a restore that was superseded or abandoned. @throws `BACKUP_FAILED` */
-async function checkOwner(ports: AdminPorts, { name, owner }: Registration): Promise<void> {
-  if (owner === undefined) return;
-  const isOwner = () => {
-    const { keyspaces } = ports.directory();
-    // These have no holds, and are written for as long as the restore has any claim.
-    const isUnheld = isSavedGroup(name) || name === TRANSACTION_IDS_KEYSPACE;
-    const entries = isUnheld ? keyspaces.values() : [keyspaces.get(name)].values();
-    return entries.some((entry) => entry?.settings.hold?.claims?.some((it) => it.owner === owner));
-  };
-  if (isOwner()) return;
-  // Another member may have recorded the claim.
-  await ports.directoryCommand(emptyReport(Date.now()));
-  findRegistered(ports, { name }, "restore");
-  if (!isOwner()) throw superseded(name);
-}
-
-/** Like `checkOwner`, for a write that no leader checks. A member that was frozen may be far behind. */
-export async function confirmOwner(ports: AdminPorts, keyspace: Registration): Promise<void> {
-  if (keyspace.owner !== undefined) await ports.directoryCommand(emptyReport(Date.now()));
-  await checkOwner(ports, keyspace);
-}
-
-/** Checks a restore's claim, and returns its token if the shards' leaders can check that too. */
-export async function tokenForLeader(
+/**
+ * Returns the token for a restore's next write. The leader checks it too, since this member may be
+ * behind, or freeze before it sends.
+ *
+ * @throws `RESTORE_SUPERSEDED`
+ */
+export async function checkedOwner(
   ports: AdminPorts,
   keyspace: Registration,
-): Promise<{ owner?: string }> {
+): Promise<string | undefined> {
   const { name, owner } = keyspace;
-  // A cluster with only consensus groups has no directory.
-  if (owner === undefined) return {};
-  const blocks = ports.directory().keyspaces.get(name)?.settings.hold?.blocks;
-  if (blocks?.some((it) => it.owner === owner)) return { owner };
-  await confirmOwner(ports, keyspace);
-  return {};
+  if (owner === undefined || !canBeHeld(ports, keyspace)) return undefined;
+  if (isSavedGroup(name)) {
+    if (isClaimedBy(await holdOfGroup(ports, keyspace), owner)) return owner;
+    throw superseded(name);
+  }
+  if (hasClaim(ports.directory(), name, owner)) return owner;
+  // Another member may have recorded the claim.
+  await syncDirectory(ports);
+  findRegistered(ports, { name }, "restore");
+  if (hasClaim(ports.directory(), name, owner)) return owner;
+  throw superseded(name);
 }
 
 /** Ends a keyspace's hold, whoever has claims in it. */
@@ -131,10 +119,13 @@ export function endHold(ports: AdminPorts, keyspace: Registration): Promise<void
   return changeHolds(ports, [keyspace], () => null);
 }
 
-function superseded(keyspace: string): RaftKVError {
-  const message = `the restore stopped at keyspace ${keyspace}, because ${SUPERSEDED}`;
-  // Repeating the write cannot succeed, and repeating the restore would stop the later one.
-  return new RaftKVError("BACKUP_FAILED", message, { keyspace, action: "fix" });
+function superseded(name: string): RaftKVError {
+  const message = `the restore stopped at ${name}, because it was abandoned or a later restore took over its keys`;
+  return new RaftKVError("RESTORE_SUPERSEDED", message, subjectOf(name));
+}
+
+function subjectOf(name: string): { group: string } | { keyspace: string } {
+  return isSavedGroup(name) ? { group: groupOf(name) } : { keyspace: name };
 }
 
 /** What remains of a hold when one restore or import ends. */
@@ -149,17 +140,16 @@ function without(
 
 function holdOf(claims: readonly RestoreClaim[], since: number): RestoreHold | null {
   if (claims.length === 0) return null;
-  const blocks = claims
-    .filter((it) => it.overwrites)
-    .map(({ keys, owner }) => ({ ...keys, owner }));
+  const blocks = claims.filter((it) => it.overwrites).map(({ keys }) => keys);
   return { by: "restore", since, claims, ...(blocks.length > 0 && { blocks }) };
 }
 
 /** The CLI of 0.5.0 sends no token, so all of its runs share the empty one. */
-function claimOf(ports: AdminPorts, keyspace: HeldKeyspace): OwnClaim {
+function claimOf(ports: AdminPorts, keyspace: HeldKeyspace, keyspaces: number): OwnClaim {
   const { owner = "", blocks, adds, point } = keyspace;
   const overwrites = blockedBy(ports, keyspace) !== undefined;
-  return { owner, keys: keysOf(blocks ?? adds), overwrites, ...(point !== undefined && { point }) };
+  const keys = keysOf(blocks ?? adds);
+  return { owner, keys, overwrites, keyspaces, ...(point !== undefined && { point }) };
 }
 
 function isSame(claim: RestoreClaim, own: OwnClaim): boolean {
@@ -191,46 +181,50 @@ export async function untilUnblocked(
   }
 }
 
-/** Lets `snapshots` take a snapshot only while no restore overwrites its keys, and else throw `RESTORE_IN_PROGRESS`. */
+/**
+ * Lets `snapshots` take a snapshot only while no restore overwrites its keys, and else throw
+ * `RESTORE_IN_PROGRESS`. A consensus group stores its hold, so it waits for any restore.
+ */
 export function outsideRestores(
   ports: AdminPorts,
   snapshots: SnapshotSource,
   signal?: AbortSignal,
 ): SnapshotSource {
-  const take: SnapshotSource["take"] = async (keyspaces, ...options) => {
-    const entries = () =>
-      keyspaces.flatMap(({ name }) => ports.directory().keyspaces.get(name) ?? []);
-    const versions = () =>
-      entries()
-        .map((it) => indexesOf(it).version)
-        .join();
-    const isHeld = ({ name, scope }: ScannedKeyspace) => {
+  const take: SnapshotSource["take"] = async (all) => {
+    const keyspaces = all.filter(isKeyspace);
+    const settingsOf = ({ name }: Registration) => ports.directory().keyspaces.get(name)?.settings;
+    const versions = () => keyspaces.map((it) => settingsOf(it)?.indexes?.version ?? 0).join();
+    const isBlocked = ({ name, scope }: ScannedKeyspace) => {
       const keys = blockedBy(ports, { name, blocks: scope }) ?? EVERY_KEY;
-      const blocks = ports.directory().keyspaces.get(name)?.settings.hold?.blocks;
-      return blocks?.some((it) => overlaps(it, keys));
+      return settingsOf({ name })?.hold?.blocks?.some((it) => overlaps(it, keys));
     };
-    if (!ports.hasDirectory) return snapshots.take(keyspaces, ...options);
+    let group: Registration | undefined;
     for (const deadline = new Deadline(DEFAULT_CALL_MS); ; await pause(BACKUP_OWNER_POLL_MS)) {
       signal?.throwIfAborted();
-      const [held, before] = [keyspaces.find(isHeld), versions()];
+      if (group && !(await holdOfGroup(ports, group))) group = undefined;
+      const [held, before] = [group ?? keyspaces.find(isBlocked), versions()];
       if (held && deadline.isOver())
-        throw callError("RESTORE_IN_PROGRESS", "not applied", { keyspace: held.name });
+        throw callError("RESTORE_IN_PROGRESS", "not applied", subjectOf(held.name));
       if (held) continue;
-      const taken = await snapshots.take(keyspaces, ...options);
-      await ports.directoryCommand(emptyReport(Date.now())).catch(async (error: unknown) => {
-        await snapshots.release(taken);
-        throw error;
-      });
+      const taken = await snapshots.take(all);
+      if (keyspaces.length > 0)
+        await syncDirectory(ports).catch(async (error: unknown) => {
+          await snapshots.release(taken);
+          throw error;
+        });
+      const range = taken.ranges.find((it) => it.isHeld && isSavedGroup(it.keyspace));
+      group = range && { name: range.keyspace };
       // A restore may have begun, and even ended. Only another one, or a new index, repeats this.
-      if (versions() === before) return taken;
+      if (group === undefined && versions() === before) return taken;
       await snapshots.release(taken);
     }
   };
-  return { take, renew: (it) => snapshots.renew(it), release: (it) => snapshots.release(it) };
+  return { ...snapshots, take };
 }
 
 function blockedBy(ports: AdminPorts, { name, blocks }: HeldKeyspace): BlockedKeys | undefined {
-  const kind = ports.directory().keyspaces.get(name)?.settings.builtIn?.kind;
+  const entry = isSavedGroup(name) ? undefined : ports.directory().keyspaces.get(name);
+  const kind = entry?.settings.builtIn?.kind;
   return blocks === undefined || NEVER_BLOCKED.includes(kind) ? undefined : keysOf(blocks);
 }
 
@@ -249,17 +243,30 @@ function overlaps(a: KeyBounds, b: KeyBounds): boolean {
 }
 
 /** A leader of 0.5.0 would go on taking writes. One that is down can be told only by its version. */
-export async function checkMembers(ports: AdminPorts): Promise<void> {
+async function checkMembers(ports: AdminPorts): Promise<void> {
   const outdated = await ports.spreadHolds();
   const nodes = ports.fleet().nodes.values();
-  const member = nodes.find(({ id, version }) => outdated.includes(id) || version === "0.5.0");
+  const member = nodes.find((it) => outdated.includes(it.id) || isOutdated(it));
   if (member === undefined) return;
   const message = `${member.name} runs raft-kv 0.5.0, which can neither block the keys that a restore overwrites nor take saved hook calls. Finish the upgrade first`;
   throw new RaftKVError("UPGRADE_REQUIRED", message, { node: member.name });
 }
 
+function isOutdated({ version }: { readonly version: string }): boolean {
+  return version === "0.5.0";
+}
+
+function isKeyspace({ name }: Registration): boolean {
+  return !isSavedGroup(name);
+}
+
+/** A member of 0.5.0 would take a group's hold for data, so restores that only add do without. */
+function canBeHeld(ports: AdminPorts, keyspace: Registration): boolean {
+  return isKeyspace(keyspace) || !ports.fleet().nodes.values().some(isOutdated);
+}
+
 /**
- * A change of the claims also raises the version of the keyspace's indexes. Shards log that
+ * A change of a keyspace's claims also raises the version of its indexes. Shards log that
  * version, and a leader takes no writes while its directory replica has an older one.
  */
 async function changeHolds(
@@ -267,11 +274,14 @@ async function changeHolds(
   keyspaces: readonly HeldKeyspace[],
   change: (hold: RestoreHold | null, own: OwnClaim, name: string) => RestoreHold | null,
 ): Promise<void> {
-  if (keyspaces.length === 0) return;
-  await ports.directoryCommand(emptyReport(Date.now()));
+  const count = keyspaces.filter(isKeyspace).length;
+  // A cluster with only consensus groups has no directory.
+  if (count > 0) await syncDirectory(ports);
   const changeOne = async (keyspace: HeldKeyspace): Promise<unknown> => {
     const { name, settings } = findRegistered(ports, keyspace, "restore");
-    const hold = change(settings.hold ?? null, claimOf(ports, keyspace), name);
+    const own = claimOf(ports, keyspace, count);
+    if (isSavedGroup(name)) return changeGroupHold(ports, keyspace, (it) => change(it, own, name));
+    const hold = change(settings.hold ?? null, own, name);
     const command = { type: "setKeyspaceOptions", name, options: { hold } } as const;
     if (hold === (settings.hold ?? null)) return;
     if (!(hold?.claims ?? settings.hold?.claims)) return ports.directoryCommand(command);
@@ -284,7 +294,8 @@ async function changeHolds(
         error.code === "INDEX_CONFLICT" ? changeOne(keyspace) : Promise.reject(error),
       );
   };
-  await changeEach(ports, keyspaces, changeOne);
+  const held = keyspaces.filter((it) => canBeHeld(ports, it));
+  if (held.length > 0) await changeEach(ports, held, changeOne);
 }
 
 /** Waits until each shard has logged the hold's version, and has finished its earlier writes. */

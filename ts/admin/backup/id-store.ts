@@ -6,18 +6,14 @@ import type { Registration } from "../../backup/ports.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS } from "../../base/limits.ts";
-import {
-  type DirectoryShard,
-  type KeyspaceEntry,
-  shardName,
-} from "../../cluster/directory/state.ts";
+import type { DirectoryShard, KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import type { CommandId } from "../../shard/protocol/command-id.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { AdminPorts } from "../ports.ts";
 import { findRegistered } from "./groups.ts";
-import { confirmOwner } from "./holds.ts";
-import { historyOf, leaderOf } from "./leaders.ts";
+import { checkedOwner } from "./holds.ts";
+import { historyOf, leaderOf, splitOffAt } from "./leaders.ts";
 
 /** Follows splits, merges and failovers, for a bounded time per call. */
 export class ClusterIdStore implements IdStore {
@@ -33,11 +29,9 @@ export class ClusterIdStore implements IdStore {
     return this.retry(keyspace, "backup", (entry) => {
       const shard = ownerOf(entry, query.start);
       return this.listShard(entry, shard, query).catch((error: unknown) => {
-        // After a recovery, the directory may predate a split.
-        const { groups, lost } = this.ports.fleet();
-        const splitOff = groups.get(shardName(entry.name, query.start));
-        if (splitOff === undefined || splitOff.id === shard.group || lost.size === 0) throw error;
-        return this.listShard(entry, { ...shard, name: splitOff.name, group: splitOff.id }, query);
+        const other = splitOffAt(this.ports, entry.name, query.start, shard);
+        if (other === undefined) throw error;
+        return this.listShard(entry, { ...shard, ...other }, query);
       });
     });
   }
@@ -75,8 +69,8 @@ export class ClusterIdStore implements IdStore {
       const write = async (shard: DirectoryShard) => {
         const own = hashed.filter(({ hash }) => contains(shard, hash)).map(({ id }) => id);
         if (own.length === 0) return;
-        await confirmOwner(ports, keyspace);
-        const owned = await ports.shardIds.write(await this.leaderOf(shard), shard.group, own);
+        const request = { group: shard.group, owner: await checkedOwner(ports, keyspace) };
+        const owned = await ports.shardIds.write(await this.leaderOf(shard), request, own);
         hashed = hashed.filter(({ hash }) => !contains(shard, hash) || !contains(owned, hash));
         left = hashed.map(({ id }) => id);
       };

@@ -4,7 +4,7 @@ import { groupOf, isSavedGroup } from "../../backup/group-names.ts";
 import type { OpenedRange } from "../../backup/ports.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
-import { keyspaceOfShardName } from "../../cluster/directory/state.ts";
+import { keyspaceOfShardName, shardName } from "../../cluster/directory/state.ts";
 import { isApplicationGroup } from "../../cluster/placement/group.ts";
 import { groupById, holdersOf } from "../../cluster/placement/state.ts";
 import { SnapshotCoordinator } from "../../cluster/snapshots/coordinator.ts";
@@ -30,6 +30,19 @@ export async function leaderOf(
   if (leader !== 0) return leader;
   const holders = holdersOf(ports.fleet(), group).filter((node) => !ports.unreachable().has(node));
   return (await ports.reports.quorumsOf(holders, [group])).get(group)?.leader ?? 0;
+}
+
+/** After a recovery, the directory may predate a split. Returns the shard that it then lacks at a hash. */
+export function splitOffAt(
+  ports: AdminPorts,
+  keyspace: string,
+  hash: number,
+  listed: { readonly group: number },
+): { name: string; group: number } | undefined {
+  const { groups, lost } = ports.fleet();
+  const found = groups.get(shardName(keyspace, hash));
+  if (found === undefined || found.id === listed.group || lost.size === 0) return undefined;
+  return { name: found.name, group: found.id };
 }
 
 /** Connects a coordinator to the node. `work` names its purpose in errors. */

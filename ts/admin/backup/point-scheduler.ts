@@ -265,6 +265,7 @@ export class PointScheduler {
       if (mayWait && !(await ports.hasData(signal))) return { isWaitingForData: true };
       const { point, omitted, incident } = await ports.write({
         signal,
+        followsSuccess: before?.failures === 0 && before.lockPeriod === 0,
         onProgress: () => void this.steps++,
         beforeCommit: async (attempts) => {
           await checkNoRestore();
@@ -280,7 +281,7 @@ export class PointScheduler {
       const findings = this.announce({ omitted, incident }, before?.last);
       return { point: { id, time, keys, uploadedBytes, durationMs, ...origin, ...findings } };
     } catch (thrown) {
-      if (signal.aborted && lock.loss === undefined) return {};
+      if ((signal.aborted || ports.isRestoring()) && lock.loss === undefined) return {};
       const error = lock.loss ?? thrown;
       this.outcome = "failed";
       this.warnOnce(error);

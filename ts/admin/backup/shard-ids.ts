@@ -34,6 +34,12 @@ export interface SegmentPage extends HashRange {
   readonly next: number;
 }
 
+/** The shard to change, and the token of the restore that does it. */
+interface IdWrite {
+  readonly group: number;
+  readonly owner?: string | undefined;
+}
+
 interface ShardIdCallsContext {
   readonly host: Host;
   readonly calls: NodeRpc;
@@ -49,8 +55,8 @@ export class ShardIdCalls {
     this.context = context;
     this.node = node;
     context.calls.handle(CALL.list, ({ query }) => this.listLocally(query as SegmentQuery));
-    context.calls.handle(CALL.write, ({ group, ids }) =>
-      this.writeLocally(Number(group), unpackIds(ids as Uint8Array)),
+    context.calls.handle(CALL.write, ({ group, owner, ids }) =>
+      this.writeLocally({ group, owner } as IdWrite, unpackIds(ids as Uint8Array)),
     );
   }
 
@@ -63,11 +69,11 @@ export class ShardIdCalls {
   }
 
   /** Returns the range that the shard owned meanwhile. IDs on other keys may have been skipped. */
-  async write(leader: number, group: number, ids: readonly CommandId[]): Promise<HashRange> {
-    if (leader === this.node) return this.writeLocally(group, ids);
+  async write(leader: number, write: IdWrite, ids: readonly CommandId[]): Promise<HashRange> {
+    if (leader === this.node) return this.writeLocally(write, ids);
     return (await callPeer(this.context.calls, leader, {
       type: CALL.write,
-      group,
+      ...write,
       ids: packIds(ids),
     })) as HashRange;
   }
@@ -89,14 +95,17 @@ export class ShardIdCalls {
     return { start, end, next, ids: packIds(ids) };
   }
 
-  private async writeLocally(group: number, ids: readonly CommandId[]): Promise<HashRange> {
+  private async writeLocally(
+    { group, owner }: IdWrite,
+    ids: readonly CommandId[],
+  ): Promise<HashRange> {
     const { host } = this.context;
     await this.confirmLeadership(group);
     const replica = host.replica(group);
     const shard = nativeShardOf(replica?.machine);
     if (shard === undefined || replica?.leading !== true) throw interrupted();
     const { start, end } = shard.range;
-    if ((await within(shard.restoreIds(ids), BACKUP_CALL_MS, undefined)) !== true)
+    if ((await within(shard.restoreIds(ids, owner), BACKUP_CALL_MS, undefined)) !== true)
       throw interrupted();
     return { start: Math.max(start, shard.range.start), end: Math.min(end, shard.range.end) };
   }

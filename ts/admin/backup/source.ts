@@ -17,8 +17,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { declarationsOf } from "../../base/indexes/definition.ts";
 import { BACKUP_OWNER_POLL_MS, BACKUP_OWNER_WAIT_MS, HASH_END } from "../../base/limits.ts";
-import { emptyReport } from "../../cluster/directory/commands.ts";
-import { DIRECTORY_NAME, shardName } from "../../cluster/directory/state.ts";
+import { DIRECTORY_NAME } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { SEE_LOST_SHARD } from "../../cluster/placement/lost-nodes.ts";
 import {
@@ -29,10 +28,17 @@ import {
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { keyspaceViews } from "../status/overview.ts";
-import { describeGroups, findRegistered, syncFleet } from "./groups.ts";
+import { describeGroups, findRegistered, syncDirectory, syncFleet } from "./groups.ts";
 import { outsideRestores } from "./holds.ts";
 import { ClusterIdStore } from "./id-store.ts";
-import { coordinatorOf, leaderOf, noCode, parseScanId, toOpenedRange } from "./leaders.ts";
+import {
+  coordinatorOf,
+  leaderOf,
+  noCode,
+  parseScanId,
+  splitOffAt,
+  toOpenedRange,
+} from "./leaders.ts";
 
 /** How long an optional keyspace must be unreadable to be left out. A failover is faster. */
 const OMISSION_WAIT_MS = 3_000;
@@ -79,9 +85,8 @@ export class ClusterSource implements BackupSource {
 
   private async describeKeyspaces(): Promise<SourceKeyspace[]> {
     const { ports } = this;
-    // Keyspaces come from the local directory replica. A no-op command brings it up to date.
     ports.checkInitialized();
-    await ports.directoryCommand(emptyReport(Date.now()));
+    await syncDirectory(ports);
     return keyspaceViews(ports.directory()).map(({ name, policy, replicas }) => {
       const { number, settings, shards: entries } = findKeyspace(ports, name);
       const shards = entries.map(({ name, start, end }) => ({ name, start, end }));
@@ -91,6 +96,7 @@ export class ClusterSource implements BackupSource {
         ...describeKeyspace({ ...settings, name, policy, replicas, indexes }),
         number,
         shards,
+        ...(settings.wasImported && { wasImported: true }),
       };
     });
   }
@@ -106,11 +112,8 @@ export class ClusterSource implements BackupSource {
       const shard = shards.find((known) => known.start <= from && from < known.end);
       if (shard === undefined) throw noLeader(keyspace, keyspace.name);
       const range = await this.scan(keyspace, shard, from).catch((error) => {
-        // After a recovery, the directory may predate a split.
-        const { groups, lost } = ports.fleet();
-        const splitOff = groups.get(shardName(keyspace.name, from));
-        if (splitOff === undefined || splitOff.id === shard.group || lost.size === 0) throw error;
-        const other = { name: splitOff.name, group: splitOff.id };
+        const other = splitOffAt(ports, keyspace.name, from, shard);
+        if (other === undefined) throw error;
         return this.scan(keyspace, other, from).catch(() => Promise.reject(error));
       });
       // A shard that was recovered from before its split has stale copies of its neighbour's keys.

@@ -22,34 +22,38 @@ import {
   BACKUP_PIECE_BYTES,
   PLACED_ENTRY_BYTES_MAX,
 } from "../../base/limits.ts";
+import type { RestoreHold } from "../../base/restore-hold.ts";
 import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
-import { emptyReport } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
-import type { KeyspaceEntry, RestoreHold } from "../../cluster/directory/state.ts";
+import { DIRECTORY_NAME, type KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { ELEMENT_INDEXES_LEVEL } from "../../cluster/placement/feature-level.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
+import { GROUP_HOLD_KEY } from "../../shard/leader/group-hold.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import { indexOfInvalidTerm, TermChecks } from "../../shard/module/term-checks.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
-import {
-  type ConflictRule,
-  type PlacedReply,
-  shardCommand,
-  shardRead,
-} from "../../shard/protocol/requests.ts";
+import { type ConflictRule, type PlacedReply, shardRead } from "../../shard/protocol/requests.ts";
 import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 import { findKeyspace } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
-import { addGroups, findRegistered, holdPoints, inspectGroups, syncFleet } from "./groups.ts";
+import { askLeaders } from "./group-holds.ts";
+import {
+  addGroups,
+  describeGroups,
+  findRegistered,
+  holdPoints,
+  inspectGroups,
+  syncDirectory,
+  syncFleet,
+} from "./groups.ts";
 import {
   changeEach,
-  checkMembers,
+  checkedOwner,
   endHold,
   holdKeyspaces,
   releaseKeyspaces,
-  tokenForLeader,
   untilUnblocked,
 } from "./holds.ts";
 import { ClusterSource } from "./source.ts";
@@ -120,8 +124,7 @@ export class ClusterTarget implements RestoreTarget {
     const { ports } = this;
     const wanted = all.filter((it) => !isGroup(it));
     if (wanted.length === 0) return [];
-    // A no-op command brings the local directory replica up to date.
-    await ports.directoryCommand(emptyReport(Date.now()));
+    await syncDirectory(ports);
     return wanted.map((keyspace) => {
       const { name, builtIn, isCopy } = keyspace;
       const isServed = ports.directory().keyspaces.has(name) || ports.isBound(name);
@@ -190,14 +193,7 @@ export class ClusterTarget implements RestoreTarget {
     entries: Uint8Array,
     { overwrite, keepExisting, exact, isImport }: PlacementRule,
   ): Promise<PlacedEntries> {
-    if (isImport) checkElements(findRegistered(this.ports, keyspace, "restore"), entries);
-    // Shards cannot tell an import's entries from those of the restore that blocks them.
-    if (isImport && findRegistered(this.ports, keyspace, "restore").settings.hold?.blocks)
-      await untilUnblocked(
-        this.ports,
-        keyspace.name,
-        this.hashEntries(keyspace, entries, undefined),
-      );
+    if (isImport) await this.beforeImport(keyspace, entries);
     const rule = {
       overwrite,
       ...(keepExisting && { keepExisting }),
@@ -209,18 +205,28 @@ export class ClusterTarget implements RestoreTarget {
     );
   }
 
+  private async beforeImport(keyspace: Registration, entries: Uint8Array): Promise<void> {
+    const { ports } = this;
+    const entry = findRegistered(ports, keyspace, "restore");
+    checkElements(entry, entries);
+    const { name, settings } = entry;
+    const options = { wasImported: true } as const;
+    if (!settings.wasImported)
+      await ports.directoryCommand({ type: "setKeyspaceOptions", name, options });
+    // Shards cannot tell an import's entries from those of the restore that blocks them.
+    if (settings.hold?.blocks)
+      await untilUnblocked(ports, name, this.hashEntries(keyspace, entries, undefined));
+  }
+
   async swap(keyspace: Registration, entries: Uint8Array): Promise<void> {
     const { name, number } = findRegistered(this.ports, keyspace, "restore");
     const keyed = this.hashEntries(keyspace, entries, undefined);
-    const token = await tokenForLeader(this.ports, keyspace);
-    await this.ports.commitEntries({ name, number, ...token }, keyed, this.signal);
+    const owner = await checkedOwner(this.ports, keyspace);
+    await this.ports.commitEntries({ name, number, ...(owner && { owner }) }, keyed, this.signal);
   }
 
   async hold(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void> {
-    if (keyspaces.some((it) => it.hasHookCalls)) await checkMembers(this.ports);
-    const own = keyspaces.filter((it) => !isGroup(it));
-    await holdKeyspaces(this.ports, own, by, this.signal);
-    // A group is written in one step, so only restore points have to wait.
+    await holdKeyspaces(this.ports, keyspaces, by, this.signal);
     await holdPoints(this.ports, this.groupIds(keyspaces), true);
   }
 
@@ -230,7 +236,7 @@ export class ClusterTarget implements RestoreTarget {
       return entry !== undefined && entry.number === (number ?? entry.number);
     });
     if (by === "restore") for (const { name } of own) await this.ports.completeIndexes(name);
-    await releaseKeyspaces(this.ports, own, by);
+    await releaseKeyspaces(this.ports, [...own, ...keyspaces.filter(isGroup)], by);
     await holdPoints(this.ports, this.groupIds(keyspaces), false);
   }
 
@@ -241,16 +247,23 @@ export class ClusterTarget implements RestoreTarget {
   /** Ends all holds, accepting the data as it is. Returns the names of their keyspaces. */
   async abandon(): Promise<string[]> {
     const { ports } = this;
-    await ports.directoryCommand(emptyReport(Date.now()));
-    const held = [...ports.directory().keyspaces.values()].filter(({ settings }) => settings.hold);
+    await syncFleet(ports);
+    const hasKeyspaces = ports.fleet().groups.get(DIRECTORY_NAME) !== undefined;
+    if (hasKeyspaces) await syncDirectory(ports);
+    const { groups } = describeGroups(ports);
+    const holds = await askLeaders(ports, this.groupIds(groups));
+    const keyspaces = hasKeyspaces ? [...ports.directory().keyspaces.values()] : [];
+    const held = [
+      ...keyspaces.filter(({ settings }) => settings.hold),
+      ...groups.filter(({ number = 0 }) => holds.get(number)),
+    ];
     await changeEach(ports, held, async ({ name, number }) => {
       await this.mark({ name, number }, "finish");
       await endHold(ports, { name, number });
     });
-    await syncFleet(ports);
-    const groups = heldGroups(ports.fleet());
+    const names = [...held.map(({ name }) => name), ...heldGroups(ports.fleet()).map(savedNameOf)];
     await holdPoints(ports, ports.fleet().restorePoints?.heldGroups ?? [], false);
-    return [...held.map(({ name }) => name), ...groups.map(savedNameOf)].sort();
+    return [...new Set(names)].sort();
   }
 
   async mark(keyspace: Registration, step: RestoreStep): Promise<void> {
@@ -281,8 +294,8 @@ export class ClusterTarget implements RestoreTarget {
     const deadline = new Deadline(timeoutForPayload(BACKUP_OWNER_WAIT_MS, entries.length));
     const total = { placed: 0, equal: 0, differing: 0, kept: 0, deleted: 0, example: "" };
     // A marker in the backup says nothing about this restore.
-    const skipped = isMark ? undefined : ports.restoreMarker(keyspace.name);
-    let left = this.hashEntries(keyspace, entries, skipped);
+    const marker = isGroup(keyspace) ? GROUP_HOLD_KEY : ports.restoreMarker(keyspace.name);
+    let left = this.hashEntries(keyspace, entries, isMark ? undefined : marker);
     for (;;) {
       let failure: unknown;
       const shards = routedShards(findRegistered(ports, keyspace, "restore"));
@@ -320,17 +333,15 @@ export class ClusterTarget implements RestoreTarget {
   ): Promise<PlacedReply> {
     const { ports } = this;
     const { length } = entries;
+    const owner = await checkedOwner(ports, keyspace);
     if (length <= PLACED_ENTRY_BYTES_MAX) {
-      const token = await tokenForLeader(ports, keyspace);
-      const command = { ...shardCommand.place(new Uint8Array(entries), rule.overwrite), ...rule };
-      return (await ports.shardCommand(group, { ...command, ...token })) as PlacedReply;
+      const command = { type: "place", entries: new Uint8Array(entries), ...rule, owner } as const;
+      return (await ports.shardCommand(group, command)) as PlacedReply;
     }
     const leader = await ports.leader(group);
     if (leader === 0) return NOTHING_PLACED;
-    const place = async (id: string) => {
-      const token = await tokenForLeader(ports, keyspace);
-      return ports.shardCommand(group, { type: "placeSpooled", id, length, ...rule, ...token });
-    };
+    const place = (id: string) =>
+      ports.shardCommand(group, { type: "placeSpooled", id, length, ...rule, owner });
     return (await ports.spool.withUpload(leader, entries, place)) as PlacedReply;
   }
 

@@ -1,4 +1,6 @@
 /** Whether the cluster can still roll back, and the operator's command that ends that. */
+
+import type { RestoreHold } from "../../base/restore-hold.ts";
 import {
   enabledFeatureLevel,
   newestFeatureLevel,
@@ -29,6 +31,15 @@ export function upgradeView(
     waitsFor: older.map(({ name }) => name),
     finalizesAt: since === undefined ? null : new Date(since + ROLLBACK_PERIOD_MS).toISOString(),
   };
+}
+
+/** 0.5.0 ignores the claims of restores, so it would take writes to half-restored data. */
+export function withUnfinishedRestore(
+  view: UpgradeView,
+  holds: readonly RestoreHold[],
+): UpgradeView {
+  if (view.rollbackTo === null || !holds.some(({ claims }) => claims)) return view;
+  return { ...view, rollbackTo: null, rollbackWaitsForRestore: true };
 }
 
 /** Enables the newest level now. @throws `UPGRADE_REQUIRED` while a member lacks it */

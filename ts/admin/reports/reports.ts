@@ -4,13 +4,16 @@ import { hostname } from "node:os";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { ADMIN_CALL_MS, ADMIN_POLL_MS, HASH_END } from "../../base/limits.ts";
 import { residentBytes } from "../../base/metrics/process-memory.ts";
+import type { RestoreHold } from "../../base/restore-hold.ts";
 import { VERSION } from "../../base/version.ts";
 import { isEstablished } from "../../calls/read/reads.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
+import { readGroupHold } from "../../shard/leader/group-hold.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import { addCounts, type CallCounts, totalOf } from "../traffic/counts.ts";
 import type { ClientRegistry, ClientsReport } from "../traffic/registry.ts";
 import type { BusyShardView, TransactionsView } from "../types.ts";
@@ -26,6 +29,7 @@ const CALL = {
   report: "admin.report",
   deployment: "admin.deployment",
   quorums: "admin.quorums",
+  holds: "admin.holds",
   members: "admin.members",
   details: "admin.details",
   checksum: "admin.checksum",
@@ -70,6 +74,8 @@ export interface NodeReport {
   readonly declaredBelow: ReadonlyMap<number, ReadonlyMap<number, number>>;
   /** The stored bytes of the shards in `leads`. */
   readonly shardBytes: ReadonlyMap<number, number>;
+  /** The holds of restores on the consensus groups in `leads`. 0.5.0 sends none. */
+  readonly holds?: ReadonlyMap<number, RestoreHold>;
   readonly host: string;
   readonly traffic: TrafficReport;
   /** Empty unless it leads the directory. */
@@ -147,6 +153,7 @@ export class NodeReports {
     calls.handle(CALL.report, ({ isPassive }) => this.report(isPassive === true));
     calls.handle(CALL.deployment, () => context.deployment());
     calls.handle(CALL.quorums, ({ groups }) => this.quorums(groups as readonly number[]));
+    calls.handle(CALL.holds, ({ groups }) => this.holds(groups as readonly number[]));
     calls.handle(CALL.members, ({ groups }) => this.localMembers(groups as readonly number[]));
     calls.handle(CALL.details, () => context.details());
     calls.handle(CALL.checksum, (message) => this.check(message as unknown as CheckedState));
@@ -194,6 +201,15 @@ export class NodeReports {
       for (const quorum of quorums ?? []) found.set(quorum.group, quorum);
     }
     return found;
+  }
+
+  /** The hold on each of these consensus groups whose leader responds. It needs no module. */
+  async holdsOf(
+    nodes: Iterable<number>,
+    groups: readonly number[],
+  ): Promise<Map<number, RestoreHold | null>> {
+    const answers = await this.callNodes(nodes, CALL.holds, { groups }, () => this.holds(groups));
+    return new Map(answers.values().flatMap((holds) => holds ?? []));
   }
 
   /** The memberships recorded in each node's replicas. No group is woken. */
@@ -269,6 +285,7 @@ export class NodeReports {
     const indexedBelow = new Map<number, number>();
     const declaredBelow = new Map<number, ReadonlyMap<number, number>>();
     const shardBytes = new Map<number, number>();
+    const holds = new Map<number, RestoreHold>();
     const one = async (group: number) => {
       const what = engine.damaged(group);
       if (what !== null) damaged.set(group, what);
@@ -276,6 +293,8 @@ export class NodeReports {
       if (!replica?.leading) return;
       if (!isPassive && !(await isEstablished(replica, electionTimeout))) return;
       leads.push(group);
+      const hold = nativeShardOf(replica.machine)?.groupHold;
+      if (hold) holds.set(group, hold);
       const {
         indexedBelow: below = 0,
         bytes = 0,
@@ -303,6 +322,7 @@ export class NodeReports {
       indexedBelow,
       declaredBelow,
       shardBytes,
+      holds,
       busyShards: this.busyShards(),
       copyProgress: this.copyProgress(),
       snapshots: engine.snapshotProgress(),
@@ -348,6 +368,11 @@ export class NodeReports {
       return [{ group, voters: those(true), learners: those(false), lastTerm, lastIndex }];
     };
     return (await Promise.all(groups.map(one))).flat();
+  }
+
+  private async holds(groups: readonly number[]): Promise<[number, RestoreHold | null][]> {
+    const led = await this.quorums(groups);
+    return led.map(({ group }) => [group, readGroupHold(this.context.engine, group)]);
   }
 
   private async quorums(groups: readonly number[]): Promise<Quorum[]> {

@@ -17,7 +17,7 @@ import { type FleetNode, groupById } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
 import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
 import { dependentGroups } from "../operations/maintenance.ts";
-import { upgradeView } from "../operations/upgrade.ts";
+import { upgradeView, withUnfinishedRestore } from "../operations/upgrade.ts";
 import type { AdminPorts } from "../ports.ts";
 import {
   type DeploymentFindings,
@@ -48,7 +48,7 @@ import { disklessWarnings } from "./diskless.ts";
 import { missingCodeProblems } from "./missing-code.ts";
 import { rangeProblems } from "./range-mismatch.ts";
 import { restorePointFindings } from "./restore-points.ts";
-import { describeHolds, isRestoring } from "./restores.ts";
+import { describeHolds, groupHolds, isRestoring, keyspaceHolds } from "./restores.ts";
 import { schedulesView } from "./schedules.ts";
 import { mergeClients, sumCalls } from "./traffic.ts";
 import { zoneWarnings } from "./zones.ts";
@@ -113,7 +113,7 @@ async function inspect(ports: AdminPorts, found: Promise<Survey>): Promise<Inspe
   return { schedules, deployment, deployments, mismatches };
 }
 
-function restorePointsOf(ports: AdminPorts, { deployments }: Inspection) {
+function restorePointsOf(ports: AdminPorts, { deployments }: Inspection, isRestoring: boolean) {
   const fleet = ports.fleet();
   const reports = [...deployments]
     .sort(([a], [b]) => a - b)
@@ -122,7 +122,7 @@ function restorePointsOf(ports: AdminPorts, { deployments }: Inspection) {
     fleet,
     reports: new Map(reports),
     isComplete: [...fleet.nodes.keys()].every((node) => deployments.get(node) !== undefined),
-    isRestoring: ports.hasDirectory && isRestoring(ports.directory()),
+    isRestoring,
     now: Date.now(),
   });
 }
@@ -134,7 +134,11 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
   const allGroups = groupViews(ports, found);
   const groups = allGroups.filter(({ state }) => state !== "removing");
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
-  const points = restorePointsOf(ports, inspection);
+  const holds = [
+    ...keyspaceHolds(ports.hasDirectory ? ports.directory() : undefined),
+    ...groupHolds(fleet, found.reports),
+  ];
+  const points = restorePointsOf(ports, inspection, isRestoring(holds));
   const problems = [
     ...storageProblems(ports),
     ...deployment.problems,
@@ -144,7 +148,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     ...[...fleet.nodes.values()]
       .filter(({ id }) => ports.isCut(id))
       .map(({ name }) => `node ${name} is partitioned from some nodes but reachable from others`),
-    ...describeHolds(ports.hasDirectory ? ports.directory() : undefined),
+    ...describeHolds(holds),
     ...missingCodeProblems(ports.fleet(), ports.hasDirectory ? ports.directory() : undefined),
     ...reportedProblems(ports, found.reports),
     ...points.problems,
@@ -191,7 +195,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     calls: sumCalls(found.reports),
     clients: mergeClients(found.reports),
     ...(points.view && { restorePoints: points.view }),
-    upgrade: upgradeView(fleet),
+    upgrade: withUnfinishedRestore(upgradeView(fleet), holds),
   };
   return { status, nodes, groups: allGroups, reports: found.reports };
 }

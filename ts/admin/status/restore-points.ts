@@ -24,7 +24,7 @@ export interface RestorePointFacts {
   readonly reports: ReadonlyMap<string, BackupReport>;
   /** Whether every member has answered, so that `reports` has all with the option. */
   readonly isComplete: boolean;
-  /** Whether a restore holds a keyspace. */
+  /** Whether a restore holds a keyspace or group. */
   readonly isRestoring: boolean;
   readonly now: number;
 }

@@ -1,30 +1,46 @@
 /** The status problem of an unfinished restore or import. */
 
 import { ABANDON_ADVICE } from "../../backup/common.ts";
-import type { DirectoryState, RestoreClaim, RestoreHold } from "../../cluster/directory/state.ts";
+import { isSavedGroup, savedNameOf } from "../../backup/group-names.ts";
+import type { RestoreClaim, RestoreHold } from "../../base/restore-hold.ts";
+import type { DirectoryState } from "../../cluster/directory/state.ts";
+import { type FleetState, groupById } from "../../cluster/placement/state.ts";
+import type { ReportsByNode } from "../reports/reports.ts";
 
 /** How many keyspaces a message names. */
 const NAMES_MAX = 5;
 
+/** The hold on a keyspace, or on a consensus group under its name in a backup. */
+export interface NamedHold extends RestoreHold {
+  readonly name: string;
+}
+
+export function keyspaceHolds(directory: DirectoryState | undefined): NamedHold[] {
+  const keyspaces = [...(directory?.keyspaces.values() ?? [])];
+  return keyspaces.flatMap(({ name, settings: { hold } }) => (hold ? { ...hold, name } : []));
+}
+
+/** The holds that the groups' leaders report. */
+export function groupHolds(fleet: FleetState, reports: ReportsByNode): NamedHold[] {
+  const holds = new Map(reports.values().flatMap((report) => report?.holds ?? []));
+  return [...holds].flatMap(([id, hold]) => {
+    const group = groupById(fleet, id);
+    return group?.state === "active" ? { ...hold, name: savedNameOf(group.name) } : [];
+  });
+}
+
 /** Whether a restore has begun to write and has not finished. */
-export function isRestoring({ keyspaces }: DirectoryState): boolean {
-  return [...keyspaces.values()].some(({ settings }) => settings.hold?.by === "restore");
+export function isRestoring(holds: readonly RestoreHold[]): boolean {
+  return holds.some(({ by }) => by === "restore");
 }
 
 /**
- * Describes each restore or import that holds keyspaces, with the remedy. `only` selects holds by
- * `since`. The text is shareable, so it names neither a prefix nor a backup's location.
+ * Describes each restore or import, with the remedy. The text is shareable, so it names neither a
+ * prefix nor a backup's location.
  */
-export function describeHolds(
-  directory: DirectoryState | undefined,
-  only?: ReadonlySet<number>,
-): string[] {
-  const held = [...(directory?.keyspaces.values() ?? [])].flatMap(
-    ({ name, settings: { hold } }) => {
-      if (!hold || only?.has(hold.since) === false) return [];
-      const { by, since, claims = [{ since }] } = hold;
-      return claims.map((claim): Held => ({ ...claim, name, by }));
-    },
+export function describeHolds(holds: readonly NamedHold[]): string[] {
+  const held = holds.flatMap(({ name, by, since, claims = [{ since }] }) =>
+    claims.map((claim): Held => ({ ...claim, name, by })),
   );
   // Only claims tell runs apart.
   const runs = Map.groupBy(held, ({ by, keys, since, point }) => (keys ? `${since} ${point}` : by));
@@ -45,7 +61,10 @@ function describeRun(held: readonly Held[]): string {
   const overwrites = held.some((it) => it.overwrites);
   const jobs =
     by === "restore" ? "jobs, schedules, alarms and hooks" : "jobs, schedules and alarms";
-  const work = overwrites ? `writes, snapshots, backups, ${jobs} in the restored keys` : jobs;
+  const [blocked, deferred] = held.every(({ name }) => isSavedGroup(name))
+    ? ["writes and backups", "backups"]
+    : [`writes, snapshots, backups, ${jobs} in the restored keys`, jobs];
+  const work = overwrites ? blocked : deferred;
   const scope = keys?.prefix === undefined ? "all keys" : "only the keys with a prefix";
   const what =
     point === undefined

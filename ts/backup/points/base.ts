@@ -77,8 +77,10 @@ export async function unusableFiles(
   for (const [at, prefix] of [...byPoint.keys()].sort().entries()) {
     // A rule that deletes by age takes the oldest first.
     if (at > 0 && (at + previous.number) % turns !== 0) continue;
-    const sizes = await listNames(storage, folder, prefix, signal);
-    for (const { file, bytes } of byPoint.get(prefix) ?? []) {
+    const expected = byPoint.get(prefix) ?? [];
+    const instead = expected.map(({ file }) => file);
+    const sizes = await listNames(storage, folder, prefix, { signal, instead });
+    for (const { file, bytes } of expected) {
       const fault = sizes.has(file) ? "has the wrong size" : "is missing";
       if (sizes.get(file) !== bytes)
         unusable.set(file, `${storage.locate(folder + file)} ${fault}`);

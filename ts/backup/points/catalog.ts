@@ -1,13 +1,15 @@
 /** Finds the restore points in a storage. */
 
 import { ignoreDamage } from "../format.ts";
-import type { BackupStorage, StorageOptions } from "../storage/storage.ts";
+import type { BackupStorage, ListOptions, StorageOptions } from "../storage/storage.ts";
 import { type PointManifest, readPoint } from "./manifest.ts";
 import {
   CLUSTER_PREFIX,
   manifestName,
   type NamedSummary,
+  OLDEST_COPIES,
   OLDEST_PREFIX,
+  originalOf,
   POINTS_PREFIX,
   type PointSummary,
   parseKeptName,
@@ -58,7 +60,7 @@ export class Catalog {
     prefix = "",
   ): Promise<Catalog> {
     const catalog = new Catalog(storage, seriesFolder(series), signal);
-    for (const [name, bytes] of await listNames(storage, catalog.folder, prefix, signal))
+    for (const [name, bytes] of await listNames(storage, catalog.folder, prefix, { signal }))
       catalog.add(name, bytes);
     return catalog;
   }
@@ -156,15 +158,16 @@ export class Catalog {
   }
 }
 
-/** The sizes of a folder's objects that start with `prefix`, by their names within the folder. */
+/** The sizes of a folder's objects that start with `prefix`. All names are relative to the folder. */
 export async function listNames(
   storage: BackupStorage,
   folder: string,
   prefix: string,
-  signal: AbortSignal | undefined,
+  { signal, instead }: ListOptions,
 ): Promise<Map<string, number>> {
   const sizes = new Map<string, number>();
-  for await (const { name, bytes } of storage.list(folder + prefix, { signal }))
+  const options = { signal, instead: instead?.map((name) => folder + name) };
+  for await (const { name, bytes } of storage.list(folder + prefix, options))
     sizes.set(name.slice(folder.length), bytes);
   return sizes;
 }
@@ -175,8 +178,9 @@ export async function oldestNumber(
   folder: string,
   signal: AbortSignal | undefined,
 ): Promise<number> {
-  const names = (await listNames(storage, folder, OLDEST_PREFIX, signal)).keys();
-  return names.reduce((oldest, name) => Math.max(oldest, parseOldestName(name)?.number ?? 0), 0);
+  const options = { signal, instead: [OLDEST_COPIES] };
+  const names = (await listNames(storage, folder, OLDEST_PREFIX, options)).keys();
+  return Math.max(0, ...names.map((name) => parseOldestName(originalOf(name))?.number ?? 0));
 }
 
 /** Whether a destination has a series of another cluster. It stops at the first such object. */

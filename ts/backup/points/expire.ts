@@ -6,7 +6,10 @@ import { Catalog, oldestNumber } from "./catalog.ts";
 import { filesOf, type PointManifest } from "./manifest.ts";
 import {
   keptName,
+  OLDEST_COPIES,
+  OLDEST_PREFIX,
   oldestName,
+  originalOf,
   type PointSummary,
   parseDataName,
   parseKeptName,
@@ -62,7 +65,10 @@ export async function expirePoints(
     if (expired === 0) return 0;
     const kept = keptBy(await catalog.firstReadable(catalog.numbersFrom(first)));
     const hide = async () => {
-      for (const marker of [...kept.map(keptName), oldestName({ number: first, time: now })])
+      const oldest = oldestName({ number: first, time: now });
+      // The copy goes first, since only the original leads to removals.
+      const copies = storage.listsOnlyFolders ? [oldest.replace(OLDEST_PREFIX, OLDEST_COPIES)] : [];
+      for (const marker of [...kept.map(keptName), ...copies, oldest])
         await storage.write(catalog.folder + marker, new Uint8Array(0), { signal });
     };
     await hide().catch((error: unknown) => {
@@ -116,7 +122,8 @@ async function removeUnused(
   await remove(isUnused);
   // The highest marker must stay.
   await remove(
-    (name) => (parseOldestName(name)?.number ?? Infinity) < Math.min(first, catalog.oldest),
+    (name) =>
+      (parseOldestName(originalOf(name))?.number ?? Infinity) < Math.min(first, catalog.oldest),
   );
 }
 

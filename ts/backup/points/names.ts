@@ -4,6 +4,7 @@
  * - `points/NUMBER.json`: the manifest. Only one writer can create it. If empty, the number is void.
  * - `points/NUMBER-….summary`: an empty object whose name saves a listing from reading the manifest.
  * - `points/oldest-NUMBER-TIME`: an empty object that expires all lower numbers.
+ * - `oldest/NUMBER-TIME`: a copy of that, where only whole folders can be listed.
  * - `points/kept-NUMBER`: an empty object that exempts a point from that.
  * - `data/NUMBER-ATTEMPT-N.entries`: a file that an attempt at that point wrote.
  */
@@ -42,6 +43,7 @@ export interface NamedSummary extends PointSummary {
 export const CLUSTER_PREFIX = "cluster-";
 export const POINTS_PREFIX = "points/";
 export const OLDEST_PREFIX = "points/oldest-";
+export const OLDEST_COPIES = "oldest/";
 
 const padded = (number: number) => String(number).padStart(10, "0");
 
@@ -88,6 +90,11 @@ export function oldestName({ number, time }: Expiry): string {
 export function parseOldestName(name: string): Expiry | undefined {
   const match = /^points\/oldest-(\d{10})-(\d+)$/.exec(name);
   return match === null ? undefined : { number: Number(match[1]), time: Number(match[2]) };
+}
+
+/** The name of the marker that an object is a copy of, or else its own. */
+export function originalOf(name: string): string {
+  return name.replace(OLDEST_COPIES, OLDEST_PREFIX);
 }
 
 export function keptName(number: number): string {

@@ -1,6 +1,7 @@
 /** Chooses a restore point, and presents it as a backup. */
 
 import { RaftKVError } from "../../base/errors.ts";
+import { refusal } from "../common.ts";
 import { backupDamaged } from "../format.ts";
 import type { EntryChunk } from "../ports.ts";
 import { readChunks } from "../reader.ts";
@@ -108,7 +109,7 @@ async function numberAt(catalog: Catalog, time: number): Promise<number> {
     );
     const choices = candidates.map((it) => `${iso(it.time)} (point ${it.number})`).join(", ");
     const message = `a clock was set back while the points in ${catalog.location} were written, so ${iso(time)} is ambiguous. Give the exact time of a point, such as ${choices}; higher numbers were written later`;
-    throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+    throw refusal(message);
   }
   const message = `${catalog.location} has no restore point from ${iso(time)} or before. It has ${spanOf(points)}`;
   throw new RaftKVError("NOT_FOUND", message, { outcome: "not applied" });
@@ -139,7 +140,7 @@ async function chooseCluster(
   if (owned.length === 1 && owned[0]?.reaches) return owned[0].catalog;
   const { location } = (all[0] as Catalog).storage;
   const message = `${location} has restore points of ${all.length} clusters. Use one of these locations: ${choices.join("; ")}`;
-  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw refusal(message);
 }
 
 function spanOf(points: readonly PointSummary[]): string {

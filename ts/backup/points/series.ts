@@ -4,7 +4,14 @@ import { ignoreDamage } from "../format.ts";
 import type { BackupStorage } from "../storage/storage.ts";
 import { Catalog, listNames, oldestNumber } from "./catalog.ts";
 import { type PointManifest, readPoint } from "./manifest.ts";
-import { nextSeries, POINTS_PREFIX, parsePointId, pointPrefix, seriesFolder } from "./names.ts";
+import {
+  manifestName,
+  nextSeries,
+  POINTS_PREFIX,
+  parsePointId,
+  pointPrefix,
+  seriesFolder,
+} from "./names.ts";
 
 /** What the cluster remembers. A copy of its data directories remembers the same, up to the copying. */
 export interface PointHistory {
@@ -49,7 +56,8 @@ export async function findSeriesEnd(
     return ignoreDamage(error);
   });
   if (found !== undefined) {
-    const successor = await listNames(storage, folder, pointPrefix(number + 1), signal);
+    const options = { signal, instead: [manifestName(number + 1)] };
+    const successor = await listNames(storage, folder, pointPrefix(number + 1), options);
     if (successor.size === 0 && (await oldestNumber(storage, folder, signal)) <= number)
       return { series, number: number + 1, newest: found, isPredecessor: true };
   }

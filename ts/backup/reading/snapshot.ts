@@ -2,7 +2,6 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { SNAPSHOT_IDLE_MS_MAX } from "../../base/limits.ts";
-import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
 import type { BackupSource, OpenedRange, ScannedKeyspace, ScannedSnapshot } from "../ports.ts";
 import { hookCallsOf } from "../ports.ts";
 import type { Omission } from "../types.ts";
@@ -45,8 +44,7 @@ export async function withSnapshot<T>(
   if (snapshots === undefined) return read(source, []);
   const wanted = keyspaces.map(({ name, number, base, scope }) => ({
     ...{ name, number, base, scope },
-    // A restore needs the IDs to tell which transactions came later.
-    isOptional: allowsOmissions && name !== TRANSACTION_IDS_KEYSPACE,
+    isOptional: allowsOmissions,
     lost: lost.filter((it) => it.keyspace === name).map(({ start, end }) => ({ start, end })),
   }));
   for (let attempt = 1; ; attempt++) {

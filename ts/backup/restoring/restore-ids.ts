@@ -13,6 +13,7 @@ import {
   TRANSACTION_IDS_KEYSPACE,
   type TransactionRecord,
 } from "../../shard/protocol/transaction-record.ts";
+import { isSavedGroup } from "../group-names.ts";
 import { type IdStore, idPages } from "../id-store.ts";
 import type { OpenedBackup } from "../open.ts";
 import {
@@ -88,6 +89,8 @@ export class IdRestore {
   private readonly comparable = new Set<string>();
   /** Encoded pages of `LaterTransaction`s, which take much less memory than decoded ones. */
   private readonly transactions: Uint8Array[] = [];
+  /** By keyspace, their keys that an import may have brought back after it was removed. */
+  private readonly returned = new Map<string, DigestSet>();
   private transactionIds: Registration | undefined;
 
   constructor(
@@ -121,7 +124,7 @@ export class IdRestore {
     }
     this.numbers = new Map(keyspaces.map(({ name, number }) => [name, number]));
     this.transactionIds = keyspaces.find(({ name }) => name === TRANSACTION_IDS_KEYSPACE);
-    await this.collectTransactions();
+    await this.collectTransactions(keyspaces);
     for (const { sides } of pairs) {
       const hasSavedIds =
         (sides.saved.ids ?? sides.saved.hookCalls ?? this.savedTransactions) !== undefined;
@@ -198,10 +201,17 @@ export class IdRestore {
     return this.isSelected(it) && this.affected.get(it[0])?.keys.isKept(it[1]) !== true;
   }
 
-  /** Whether a write has gone with its keyspace, even if another one has taken the name. */
-  private isRemoved([keyspace, , number]: RecordedKey): boolean {
+  /** Whether a key's keyspace was removed, and another one has taken the name. */
+  private hasNamesake([keyspace, , number]: RecordedKey): boolean {
     const current = this.numbers.get(keyspace);
-    return current === undefined || current !== (number ?? current);
+    return current !== undefined && current !== (number ?? current);
+  }
+
+  /** Whether a write has gone with its keyspace. An import may have brought it back with its key. */
+  private isRemoved(it: RecordedKey): boolean {
+    const [keyspace, key] = it;
+    if (!this.hasNamesake(it)) return this.numbers.get(keyspace) === undefined;
+    return !this.returned.get(keyspace)?.has(digestOfKey({ key }));
   }
 
   /** A saved record whose restored writes are now in this cluster's keyspaces. */
@@ -220,7 +230,7 @@ export class IdRestore {
   private async write(into: Registration | undefined, ids: readonly CommandId[]): Promise<void> {
     this.options.signal?.throwIfAborted();
     if (this.options.dryRun || into === undefined || ids.length === 0) return;
-    await this.store.write(this.owned(into), ids);
+    await this.store.write(into, ids);
   }
 
   /** Skips the IDs that `wasUndone` has selected before. */
@@ -284,12 +294,16 @@ export class IdRestore {
   }
 
   /** Reads the saved and the current records once for each part of the saved IDs that fits in memory. */
-  private async collectTransactions(): Promise<void> {
+  private async collectTransactions(keyspaces: ClusterDescription["keyspaces"]): Promise<void> {
     const { transactionIds, savedTransactions, affected } = this;
     if (transactionIds === undefined || this.comparable.size === 0) return;
-    if (savedTransactions?.ranges.some(({ lost }) => lost)) return;
+    // Without all saved IDs, a later one cannot be told from them.
+    const isOmitted = this.backup.view.omitted?.some(({ name }) => name === transactionIds.name);
+    if (isOmitted || savedTransactions?.ranges.some(({ lost }) => lost)) return;
     const consider = (it: RecordedKey) =>
       affected.get(it[0])?.keys.consider(it[1]) ?? this.isComparable(it);
+    const imported = keyspaces.filter(({ wasImported }) => wasImported);
+    const candidates = new Map(imported.map(({ name }) => [name, new DigestSet()]));
     for (const isInPart of partsFor(savedTransactions?.keys ?? 0)) {
       const saved = new DigestSet();
       for await (const chunk of savedTransactions ? this.backup.chunks(savedTransactions) : [])
@@ -304,12 +318,24 @@ export class IdRestore {
           const digest = digestOfKey(entry);
           if (!isInPart(digest) || saved.has(digest)) return [];
           const { written = [], read = [] } = entry.value as TransactionRecord;
-          const selected = [...written, ...read].filter(consider);
-          return selected.length === 0 ? [] : [[entry.key as Key, written, read]];
+          const used = [...written, ...read];
+          if (used.filter(consider).length === 0) return [];
+          for (const [name, key] of used.filter((it) => this.hasNamesake(it)))
+            candidates.get(name)?.add(digestOfKey({ key }));
+          return [[entry.key as Key, written, read]];
         });
         if (later.length > 0) this.transactions.push(encodeValue(later));
       }
     }
+    for (const [name, keys] of candidates) if (keys.size > 0) await this.findReturned(name, keys);
+  }
+
+  private async findReturned(name: string, candidates: DigestSet): Promise<void> {
+    const { target, options, numbers } = this;
+    const [keyspace, found] = [{ name, number: numbers.get(name) }, new DigestSet()];
+    for await (const { entries } of scanEntries(target.source, keyspace, options.signal))
+      for (const digest of entries.map(digestOfKey)) if (candidates.has(digest)) found.add(digest);
+    this.returned.set(name, found);
   }
 
   /** Adds the IDs of the saved transactions that used a restored key. */
@@ -344,9 +370,10 @@ export class IdRestore {
     }
   }
 
-  /** Adds the restore's token, which all of its keyspaces share. */
+  /** Adds the restore's token. Only its claims on keyspaces entitle it to the transactions' IDs. */
   private owned({ name, number }: Registration): Registration {
-    return { name, number, owner: this.pairs[0]?.into?.owner };
+    const keyspace = this.pairs.find(({ sides }) => !isSavedGroup(sides.name));
+    return { name, number, owner: keyspace?.into?.owner };
   }
 }
 

@@ -1,6 +1,6 @@
 /** What the options of a restore mean for each built-in part (docs/reference/restore.md). */
 
-import { RaftKVError } from "../../base/errors.ts";
+import { refusal } from "../common.ts";
 import type { RestoreOptions } from "../types.ts";
 
 /** How a part differs from plain data. */
@@ -77,9 +77,4 @@ export function treatmentOf(
     options: onlyAdds ? { ...options, overwrite: false, exact: false } : options,
     reason: isRestored === undefined && as === undefined ? reason : undefined,
   };
-}
-
-/** The error for options that a restore cannot follow. */
-export function refusal(message: string, keyspace?: string): RaftKVError {
-  return new RaftKVError("INVALID_ARGUMENT", message, { keyspace, outcome: "not applied" });
 }

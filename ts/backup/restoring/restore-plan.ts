@@ -3,7 +3,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { checkIndexes } from "../../base/indexes/definition.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
-import { selectKeyspaces } from "../common.ts";
+import { refusal, selectKeyspaces } from "../common.ts";
 import { HASH_VERSION } from "../format.ts";
 import { isSavedGroup } from "../group-names.ts";
 import type { OpenedBackup } from "../open.ts";
@@ -23,7 +23,7 @@ import type {
   RestoreOptions,
   RestoreView,
 } from "../types.ts";
-import { refusal, treatmentOf } from "./restore-parts.ts";
+import { treatmentOf } from "./restore-parts.ts";
 
 /** No keyspace has this history, so all of its idempotency keys count as later. */
 const BEFORE_CREATION = { history: "", version: 0 };

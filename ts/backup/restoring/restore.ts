@@ -4,8 +4,7 @@ import { randomUUID } from "node:crypto";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, pause } from "../../base/flow/deadline.ts";
 import { scopeOf } from "../../shard/protocol/restore-scope.ts";
-import { ABANDON_ADVICE, SUPERSEDED, toBackupError } from "../common.ts";
-import { isSavedGroup } from "../group-names.ts";
+import { ABANDON_ADVICE, toBackupError } from "../common.ts";
 import { withBackup } from "../open.ts";
 import type { HeldKeyspace, RestoreTarget, TargetKeyspace } from "../ports.ts";
 import type { BackupProgress, RestoreOptions, RestoreView } from "../types.ts";
@@ -74,15 +73,14 @@ class Restore {
   private readonly plan: RestorePlan;
   private readonly target: RestoreTarget;
   private readonly options: RestoreOptions;
-  /** Proves to the members that this run still has its claims. Only keyspaces record them. */
-  private readonly owner: string | undefined;
+  /** Proves to the members that this run still has its claims. */
+  private readonly owner = randomUUID();
   private restores: readonly KeyspaceRestore[] = [];
 
   constructor(plan: RestorePlan, target: RestoreTarget, options: RestoreOptions) {
     this.plan = plan;
     this.target = target;
     this.options = options;
-    if (plan.keyspaces.some(({ wanted }) => !isSavedGroup(wanted.name))) this.owner = randomUUID();
   }
 
   async run(): Promise<Omit<RestoreView, "directory">> {
@@ -219,10 +217,10 @@ class Restore {
 }
 
 function stillHeld(error: RaftKVError): RaftKVError {
-  const { code, keyspace, index, action } = error;
-  const isHeld = !error.message.includes(SUPERSEDED);
+  const { code, keyspace, group, index, action } = error;
+  const isHeld = code !== "RESTORE_SUPERSEDED";
   const message = isHeld ? `${error.message.replace(/\.$/, "")}. ${STILL_HELD}` : error.message;
   // Even if this chunk was not applied, others may have been.
-  const details = { cause: error, keyspace, index, action, outcome: "unknown" } as const;
+  const details = { cause: error, keyspace, group, index, action, outcome: "unknown" } as const;
   return new RaftKVError(code, message, details);
 }

@@ -168,7 +168,7 @@ export class DirectoryStorage implements BackupStorage {
         continue;
       }
       const found = await call(() => stat(join(this.root, name)));
-      if (found?.isFile()) yield { name, bytes: found.size, modifiedAt: found.mtime };
+      if (found?.isFile()) yield { name, bytes: found.size };
     }
   }
 

@@ -1,7 +1,9 @@
 /** Loads and configures the AWS SDK, an optional peer dependency. */
+
 import type { Agent } from "node:https";
 import type { S3Client, S3ServiceException } from "@aws-sdk/client-s3";
 import { RaftKVError } from "../../base/errors.ts";
+import { refusal } from "../common.ts";
 import { backupFailed } from "../format.ts";
 
 /** A connection that is silent for this long is dropped. The SDK makes three attempts. */
@@ -90,7 +92,7 @@ function originOf(endpoint: string): string {
   if (url?.protocol === "http:" || url?.protocol === "https:") return url.origin;
   const message =
     "the S3 endpoint (AWS_ENDPOINT_URL) must be a URL such as https://host:9000, without quotes";
-  throw new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  throw refusal(message);
 }
 
 async function loadSdk(): Promise<Sdk> {

@@ -17,7 +17,8 @@ interface Diagnosis {
 }
 
 const KEYS = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
-const FULL = /Quota|StorageFull|HTTP 507/;
+/** With 429 or 503, a quota is one on the rate of requests. */
+const FULL = /(Quota|StorageFull)(?!.*HTTP (429|503))|HTTP 507/;
 
 const fix = (matches: RegExp, advice: string): Diagnosis => ({ matches, advice, action: "fix" });
 const retry = (matches: RegExp, advice: string): Diagnosis => ({

@@ -8,7 +8,13 @@ import { aborted, toBackupError } from "../common.ts";
 import { missingObject } from "./errors.ts";
 import type { S3Connection } from "./s3-client.ts";
 import { S3Failure } from "./s3-errors.ts";
-import type { BackupStorage, StorageOptions, StoredObject, WriteOptions } from "./storage.ts";
+import type {
+  BackupStorage,
+  ListOptions,
+  StorageOptions,
+  StoredObject,
+  WriteOptions,
+} from "./storage.ts";
 
 /** The part size of uploads. An object has at most 10,000 parts, and so 156 GiB. */
 const PART_BYTES = 16 * 1024 * 1024;
@@ -17,11 +23,13 @@ const PARTS_IN_FLIGHT_MAX = 2;
 const RANGE_BYTES = 4 * 1024 * 1024;
 /** The first range reveals the size. It is short, so that a small object has a short deadline. */
 const FIRST_RANGE_BYTES = 256 * 1024;
-/** Objects are removed one by one, because stores disagree on the checksum of a batch. */
-const REMOVALS_IN_FLIGHT_MAX = 16;
+/** For single objects. They are removed one by one, because stores disagree on a batch's checksum. */
+const REQUESTS_IN_FLIGHT_MAX = 16;
 /** Time for a request with all its attempts, plus its bytes at the slowest accepted rate. */
 const REQUEST_MS_MAX = 45_000;
 const BYTES_PER_SECOND_MIN = 64 * 1024;
+/** Joining the parts can take minutes. It gets the time of transferring this share of them. */
+const COMPLETION_SHARE = 1 / 64;
 /** Time for cancelling a failed multipart upload, which must not delay the error for long. */
 const CANCEL_MS_MAX = 5_000;
 /** The metadata field by which a writer recognizes its own object. */
@@ -41,6 +49,7 @@ interface Slice {
 /** The SDK signs, retries and splits uploads. This class bounds its time and memory. */
 export class S3Storage implements BackupStorage {
   readonly location: string;
+  listsOnlyFolders = false;
   private readonly bucket: string;
   private readonly prefix: string;
   private readonly sdk: S3Connection["sdk"];
@@ -49,8 +58,6 @@ export class S3Storage implements BackupStorage {
   /** Cancels each request in flight. */
   private readonly requests = new Set<AbortController>();
   private isClosed = false;
-  /** Whether the bucket has refused a prefix without a final slash, as directory buckets do. */
-  private listsOnlyFolders = false;
 
   constructor({ url, bucket, prefix }: S3Location, { sdk, client, store }: S3Connection) {
     this.location = url;
@@ -78,14 +85,11 @@ export class S3Storage implements BackupStorage {
         throw error.explain(what, this.store, error.isRefused ? "not applied" : undefined);
       if (error.status === 412 && error.isRefused) return false;
       // The object may be that of an earlier attempt, whose reply was lost.
-      const head = new this.sdk.HeadObjectCommand(this.address(name));
-      const { Metadata } = await this.request((how) => this.client.send(head, how), signal).catch(
-        (failure: unknown) => {
-          const isAbsent = failure instanceof S3Failure && failure.status === 404;
-          throw this.explain(what, isAbsent ? error : failure);
-        },
-      );
-      return Metadata?.[WRITE_ID] === id;
+      const found = await this.head(name, signal).catch((failure: unknown) => {
+        throw this.explain(what, failure);
+      });
+      if (found === undefined) throw error.explain(what, this.store);
+      return found.Metadata?.[WRITE_ID] === id;
     }
   }
 
@@ -109,9 +113,9 @@ export class S3Storage implements BackupStorage {
     }
   }
 
-  async *list(prefix: string, { signal }: StorageOptions = {}): AsyncGenerator<StoredObject> {
+  async *list(prefix: string, options: ListOptions = {}): AsyncGenerator<StoredObject> {
     try {
-      yield* this.listKeys(this.prefix + prefix, signal);
+      yield* this.listKeys(this.prefix + prefix, options);
     } catch (error) {
       throw this.explain(`${this.locate(prefix)} cannot be listed`, error);
     }
@@ -125,8 +129,8 @@ export class S3Storage implements BackupStorage {
         throw this.explain(`${this.locate(name)} cannot be removed`, error);
       });
     };
-    for (let at = 0; at < names.length; at += REMOVALS_IN_FLIGHT_MAX)
-      await Promise.all(names.slice(at, at + REMOVALS_IN_FLIGHT_MAX).map(removeOne));
+    for (let at = 0; at < names.length; at += REQUESTS_IN_FLIGHT_MAX)
+      await Promise.all(names.slice(at, at + REQUESTS_IN_FLIGHT_MAX).map(removeOne));
   }
 
   async close(): Promise<void> {
@@ -138,10 +142,11 @@ export class S3Storage implements BackupStorage {
   /** Lists the keys that start with `start`, from the first page to the last. @throws `S3Failure` */
   private async *listKeys(
     start: string,
-    signal: AbortSignal | undefined,
+    { signal, instead }: ListOptions,
   ): AsyncGenerator<StoredObject> {
     const folder = start.slice(0, start.lastIndexOf("/") + 1);
     const isWidened = this.listsOnlyFolders && folder !== start;
+    if (isWidened && instead !== undefined) return yield* this.find(instead, signal);
     const query = isWidened ? { Prefix: folder, Delimiter: "/" } : { Prefix: start };
     const tokens = new Set<string>();
     for (let token: string | undefined; ;) {
@@ -155,20 +160,43 @@ export class S3Storage implements BackupStorage {
           error instanceof S3Failure && /^Invalid(Request|Argument)$/.test(error.code);
         if (!isInvalid || query.Prefix === folder || token !== undefined) throw error;
         this.listsOnlyFolders = true;
-        return yield* this.listKeys(start, signal);
+        return yield* this.listKeys(start, { signal, instead });
       }
-      for (const { Key = "", Size = 0, LastModified = new Date() } of page.Contents ?? []) {
+      for (const { Key = "", Size = 0 } of page.Contents ?? []) {
         // Consoles create a folder as an empty object.
         if (Key.endsWith("/") || !Key.startsWith(start)) continue;
-        yield { name: Key.slice(this.prefix.length), bytes: Size, modifiedAt: LastModified };
+        yield { name: Key.slice(this.prefix.length), bytes: Size };
       }
       for (const { Prefix = "" } of page.CommonPrefixes ?? [])
-        if (isWidened && Prefix.startsWith(start)) yield* this.listKeys(Prefix, signal);
+        if (isWidened && Prefix.startsWith(start)) yield* this.listKeys(Prefix, { signal });
       if (page.IsTruncated === false) return;
       token = page.NextContinuationToken;
       if (!token || tokens.has(token)) throw unexpectedAnswer("IncompleteListing");
       tokens.add(token);
     }
+  }
+
+  /** Yields those of the objects that exist, and the contents of the folders. @throws `S3Failure` */
+  private async *find(
+    names: readonly string[],
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<StoredObject> {
+    const findOne = async (name: string): Promise<StoredObject[]> => {
+      if (name.endsWith("/")) return Array.fromAsync(this.listKeys(this.prefix + name, { signal }));
+      const found = await this.head(name, signal);
+      return found === undefined ? [] : [{ name, bytes: found.ContentLength ?? 0 }];
+    };
+    for (let at = 0; at < names.length; at += REQUESTS_IN_FLIGHT_MAX)
+      yield* (await Promise.all(names.slice(at, at + REQUESTS_IN_FLIGHT_MAX).map(findOne))).flat();
+  }
+
+  /** Resolves to `undefined` for a missing object. @throws `S3Failure` */
+  private head(name: string, signal: AbortSignal | undefined) {
+    const command = new this.sdk.HeadObjectCommand(this.address(name));
+    return this.request((how) => this.client.send(command, how), signal).catch((error) => {
+      if (!(error instanceof S3Failure) || error.status !== 404) throw error;
+      return undefined;
+    });
   }
 
   /** Settles only once a failed multipart upload has been cancelled. @throws `S3Failure` */
@@ -180,6 +208,7 @@ export class S3Storage implements BackupStorage {
   ): Promise<void> {
     const { sdk, client } = this;
     const failed = new AbortController();
+    let sentBytes = 0;
     // `Upload` passes no signal to its requests, its own `abort` does not wait for the cleanup, and
     // a failed cleanup would replace the original error.
     const send = async (command: Command): Promise<unknown> => {
@@ -190,7 +219,10 @@ export class S3Storage implements BackupStorage {
       // Without the reply to this one, the upload could not be cancelled.
       const isStart = command instanceof sdk.CreateMultipartUploadCommand;
       const { Body } = command.input as { Body?: Uint8Array };
-      const reply = this.request(sendIt, isStart ? undefined : signal, Body?.length);
+      sentBytes += Body?.length ?? 0;
+      const isEnd = command instanceof sdk.CompleteMultipartUploadCommand;
+      const bytes = isEnd ? sentBytes * COMPLETION_SHARE : Body?.length;
+      const reply = this.request(sendIt, isStart ? undefined : signal, bytes);
       return (isStart ? withGrace(reply, signal) : reply).catch((error: unknown) => {
         failed.abort(error);
         throw error;

@@ -11,12 +11,19 @@ export interface WriteOptions extends StorageOptions {
   readonly ifAbsent?: boolean | undefined;
 }
 
+/** Options of `BackupStorage.list`. */
+export interface ListOptions extends StorageOptions {
+  /**
+   * The objects, and the folders ending in `/`, that a storage which `listsOnlyFolders` looks at
+   * instead of the prefix's whole folder.
+   */
+  readonly instead?: readonly string[] | undefined;
+}
+
 /** An object in a listing. */
 export interface StoredObject {
   readonly name: string;
   readonly bytes: number;
-  /** By the storage's clock. */
-  readonly modifiedAt: Date;
 }
 
 /**
@@ -28,6 +35,8 @@ export interface StoredObject {
 export interface BackupStorage {
   /** The directory or URL. It holds no credentials. */
   readonly location: string;
+  /** Set once a listing has shown that a prefix costs as much as its folder, as in a directory bucket. */
+  readonly listsOnlyFolders?: boolean;
   /** The path or URL of an object, for messages. */
   locate(name: string): string;
   /**
@@ -44,7 +53,7 @@ export interface BackupStorage {
   /** @throws `BACKUP_DAMAGED` if the object is missing, which `isMissingObject` recognizes. */
   read(name: string, options?: StorageOptions): AsyncIterable<Uint8Array>;
   /** Yields all objects whose name starts with `prefix`, at any depth and in any order, or fails. */
-  list(prefix: string, options?: StorageOptions): AsyncIterable<StoredObject>;
+  list(prefix: string, options?: ListOptions): AsyncIterable<StoredObject>;
   /** Removes objects, in no fixed order. Missing ones are ignored. */
   remove(names: readonly string[], options?: StorageOptions): Promise<void>;
   /** Makes world-readable objects private, if the storage has file modes. */

@@ -3,14 +3,15 @@
  * caller must name these shards, and the manifest marks them as lost.
  */
 
+import { Reader } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { parseShardName } from "../../cluster/directory/state.ts";
+import { readEntry } from "../../shard/protocol/entry-codec.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { hintFor, selectKeyspaces } from "../common.ts";
 import { HASH_VERSION, type RangeContent } from "../format.ts";
 import type { OpenedBackup } from "../open.ts";
 import type { EntryChunk, NamedRange, SourceKeyspace } from "../ports.ts";
-import { filterRange } from "../range-filter.ts";
 import type { BackupKeyspace, BackupOptions } from "../types.ts";
 
 /** A shard that is not read. */
@@ -51,7 +52,7 @@ export function lostContent(shard: LostShard, signal: AbortSignal | undefined): 
   const [at = new Date().toISOString()] = ranges.map((range) => range.at).sort();
   return {
     range: { shard: name, start, end, index: 0, at, node: "", lost: true },
-    chunks: filterRange(shard, earlierChunks(shard, signal)),
+    chunks: earlierChunks(shard, signal),
   };
 }
 
@@ -79,8 +80,19 @@ async function* earlierChunks(
     signal?.throwIfAborted();
     const { range = shard } = chunk;
     if (range.start >= shard.end) return;
-    if (overlap(range, shard)) yield chunk;
+    const own = overlap(range, shard) ? entriesWithin(shard, chunk) : [];
+    if (own.length > 0) yield { count: own.length, entries: Buffer.concat(own) };
   }
+}
+
+function entriesWithin({ start, end }: HashRange, { entries }: EntryChunk): Uint8Array[] {
+  const own: Uint8Array[] = [];
+  for (const reader = new Reader(entries); reader.at < entries.length;) {
+    const from = reader.at;
+    const { hash } = readEntry(reader);
+    if (start <= hash && hash < end) own.push(entries.subarray(from, reader.at));
+  }
+  return own;
 }
 
 function overlap(one: HashRange, other: HashRange): boolean {

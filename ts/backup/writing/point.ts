@@ -33,6 +33,8 @@ export interface PointOptions extends Pick<BackupOptions, "onProgress" | "signal
    * `attempts` of the history.
    */
   beforeCommit(attempts: readonly string[]): Promise<void>;
+  /** The previous attempt neither failed nor was killed, so it has left no files behind. */
+  readonly followsSuccess?: boolean | undefined;
 }
 
 /** The result of `writePoint`. */
@@ -53,14 +55,14 @@ export async function writePoint(
   source: BackupSource,
   storage: BackupStorage,
   history: PointHistory,
-  { beforeCommit, onProgress, signal }: PointOptions,
+  { beforeCommit, followsSuccess, onProgress, signal }: PointOptions,
 ): Promise<PointResult> {
   let writer: BackupWriter | undefined;
   try {
     const end = await findSeriesEnd(storage, history, signal);
     const { series, newest } = end;
     const folder = seriesFolder(series);
-    const number = await skipLeftovers(storage, folder, end.number, signal);
+    const number = await skipLeftovers(storage, folder, end.number, { followsSuccess, signal });
     const previous = end.isPredecessor && newest?.hashVersion === HASH_VERSION ? newest : undefined;
     const replacesUnreadable = history.failures >= READ_FAILURES_MAX;
     const unusable = await unusableFiles(storage, folder, previous, { replacesUnreadable, signal });
@@ -111,9 +113,10 @@ async function skipLeftovers(
   storage: BackupStorage,
   folder: string,
   number: number,
-  signal: AbortSignal | undefined,
+  { followsSuccess, signal }: Pick<PointOptions, "followsSuccess" | "signal">,
 ): Promise<number> {
-  const names = [...(await listNames(storage, folder, dataPrefix(number), signal)).keys()];
+  const options = { signal, instead: followsSuccess ? [] : undefined };
+  const names = [...(await listNames(storage, folder, dataPrefix(number), options)).keys()];
   if (names.length === 0) return number;
   const manifest = folder + manifestName(number);
   const isVoid = await storage.write(manifest, new Uint8Array(0), { signal, ifAbsent: true });

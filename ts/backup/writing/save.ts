@@ -1,8 +1,9 @@
 /** Creates a backup: a restore point without a predecessor, in a location of its own. */
 
+import { isUrl } from "../../base/backup-location.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
-import { selectKeyspaces, toBackupError } from "../common.ts";
+import { refusal, selectKeyspaces, toBackupError } from "../common.ts";
 import { EXTENDED_FORMAT_VERSION, FORMAT_VERSION, MANIFEST_FILE } from "../format.ts";
 import { isSavedGroup } from "../group-names.ts";
 import { type OpenedBackup, openBackup } from "../open.ts";
@@ -12,6 +13,7 @@ import { openStorage } from "../storage/open.ts";
 import type { BackupOptions, BackupView } from "../types.ts";
 import { BackupWriter, type NameFile } from "../writer.ts";
 import { capture } from "./capture.ts";
+import { checkOutsideDataDirectories } from "./data-directory.ts";
 import { lostShards } from "./lost.ts";
 
 /** A group's name can be any text. */
@@ -31,6 +33,7 @@ export async function saveBackup(
   const writer = new BackupWriter(storage, "", nameFile, signal);
   let earlier: OpenedBackup | undefined;
   try {
+    if (!isUrl(location)) await checkOutsideDataDirectories(location);
     for await (const { name } of storage.list("", { signal }))
       if (!UNCOMMITTED_FILE.test(name)) throw occupied(`${storage.location} is not empty`);
     if (lostFrom !== undefined) earlier = await openBackup(lostFrom, { signal });
@@ -91,5 +94,5 @@ function mayBeComplete(error: unknown): never {
 
 function occupied(reason: string): RaftKVError {
   const message = `${reason}; a backup needs a directory or prefix of its own`;
-  return new RaftKVError("INVALID_ARGUMENT", message, { outcome: "not applied" });
+  return refusal(message);
 }

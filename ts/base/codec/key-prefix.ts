@@ -9,8 +9,6 @@ export interface BlockedKeys {
   readonly prefix?: KeyPrefix;
   readonly lower: string;
   readonly upper: string;
-  /** The token of the restore that may write them. */
-  readonly owner?: string | null;
 }
 
 /** Selects the same keys as the `prefix` of an ordered listing. */

@@ -86,6 +86,7 @@ export interface SetKeyspaceOptions {
             | "duplicated"
             | "keepsPolicy"
             | "decisions"
+            | "wasImported"
           >
         >);
 }

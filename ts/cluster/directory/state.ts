@@ -4,11 +4,11 @@
  * It describes the intended layout; each shard is the authority on the range it owns. Once a
  * keyspace has a shard, its ranges partition the hash space.
  */
-import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
 import { isInMemory } from "../../base/durability.ts";
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import type { RestoreHold } from "../../base/restore-hold.ts";
 import type { Workflow } from "./workflow.ts";
 
 /** Name of the directory's group. */
@@ -58,28 +58,6 @@ export interface BuiltInId {
   readonly version: number;
 }
 
-/** Holds a keyspace's jobs, schedules and alarms while its data is written. A restore also holds hooks. */
-export interface RestoreHold {
-  readonly by: "restore" | "import";
-  /** When it began, in Unix milliseconds. */
-  readonly since: number;
-  /** The keys that restores overwrite. They take no other writes, and no snapshot or backup reads them. */
-  readonly blocks?: readonly BlockedKeys[];
-  /** The unfinished restores, from which `blocks` follows. 0.5.0 records none. */
-  readonly claims?: readonly RestoreClaim[];
-}
-
-/** The keys of a keyspace that one restore has yet to finish. */
-export interface RestoreClaim {
-  /** The token of the run that may write them, or `null` once another has written some. */
-  readonly owner: string | null;
-  readonly keys: BlockedKeys;
-  readonly overwrites: boolean;
-  /** When the restore began to write, and when its backup or point began, in Unix milliseconds. */
-  readonly since: number;
-  readonly point?: number;
-}
-
 /** Holds while the indexes have this version and every member has one of these markers. */
 export interface VerifiedConversion {
   readonly version: number;
@@ -122,6 +100,8 @@ export interface KeyspaceSettings extends GroupOverrides, RetiredIndexes {
   /** The unique indexes that were ready, and in which a conversion has since revealed duplicates. */
   readonly duplicated?: readonly number[];
   readonly hold?: RestoreHold | null;
+  /** An import has written to it, so it may hold the writes of a removed keyspace. Never unset. */
+  readonly wasImported?: true;
   /** The application chose a policy that equals the default before 0.4.0. */
   readonly keepsPolicy?: true;
   /** The latest decisions, oldest first. */

@@ -14,6 +14,7 @@ import {
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
+import { ENCODED_GROUP_HOLD_KEY } from "../../shard/leader/group-hold.ts";
 import { HookEventPage } from "../../shard/leader/hooks/pending-events.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
@@ -45,6 +46,7 @@ export interface OpenedScan extends HashRange {
   readonly mark?: number;
   readonly delta?: { readonly isUnchanged: boolean };
   readonly hasHookCalls?: true;
+  readonly isHeld?: true;
 }
 
 /** The dependencies of `ShardScan`. */
@@ -102,6 +104,7 @@ export class ShardScan {
       after === null ? null : cursor.hookEvents(after, from, bytes);
     this.opened = {
       ...(new HookEventPage(this.hookCalls(0, 0)).count > 0 && { hasHookCalls: true }),
+      ...(engine.findRecord(group, ENCODED_GROUP_HOLD_KEY) !== null && { isHeld: true }),
       ...{ reading, start, end, keys, changes, index, at: Date.now(), isSorted: true },
       ...(base && { mark }),
       ...(isDelta && { delta: { isUnchanged } }),

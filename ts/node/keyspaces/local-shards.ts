@@ -1,10 +1,9 @@
 /** The shards that a node hosts. */
+
+import { hasClaim } from "../../admin/backup/claims.ts";
 import { pause } from "../../base/flow/deadline.ts";
-import {
-  type DirectoryState,
-  HASH_SPACE,
-  type RestoreHold,
-} from "../../cluster/directory/state.ts";
+import type { RestoreHold } from "../../base/restore-hold.ts";
+import { type DirectoryState, HASH_SPACE } from "../../cluster/directory/state.ts";
 import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
 import type { NativeShardSettings } from "../../replica/addon/shard-descriptor.ts";
 import type { Replica } from "../../replica/host/replica.ts";
@@ -68,7 +67,15 @@ export class LocalShards {
     const hashOf = (key: Uint8Array) =>
       keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
     const upgrades = this.registry.upgrades.forShards(name);
-    const shard = new NativeShard({ ...common, index, followers, place, hashOf, upgrades });
+    const shard = new NativeShard({
+      ...common,
+      index,
+      followers,
+      place,
+      hashOf,
+      upgrades,
+      hasClaim: (owner) => hasClaim(this.registry.directory, name, owner),
+    });
     shard.localReads.version = keyspace.readVersion;
     shard.expiry = keyspace.expiry;
     this.numbers.set(shard, number);

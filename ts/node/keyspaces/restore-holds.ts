@@ -1,6 +1,6 @@
 /** Warns about the holds of restores that last. */
 
-import { describeHolds } from "../../admin/status/restores.ts";
+import { describeHolds, keyspaceHolds } from "../../admin/status/restores.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { shareable } from "../../base/redaction.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
@@ -32,13 +32,13 @@ export class RestoreHolds {
   watch(): void {
     if (this.timer !== undefined) return;
     const { core, local } = this;
-    const keyspaces = [...(local.directory?.keyspaces.values() ?? [])];
-    const holds = new Set(keyspaces.flatMap(({ settings }) => settings.hold?.since ?? []));
+    const holds = new Set(keyspaceHolds(local.directory).map(({ since }) => since));
     if (holds.size === 0) return;
     this.timer = setTimeout(() => {
       this.timer = undefined;
       if (!core.isOpen) return;
-      for (const problem of describeHolds(local.directory, holds))
+      const lasting = keyspaceHolds(local.directory).filter(({ since }) => holds.has(since));
+      for (const problem of describeHolds(lasting))
         core.emitWarning(shareable(new RaftKVError("SHARD_BUSY", problem)));
       this.watch();
     }, WARNING_INTERVAL_MS).unref();

@@ -4,7 +4,7 @@ import { describeGroups } from "../../admin/backup/groups.ts";
 import type { PointSchedulerPorts } from "../../admin/backup/point-scheduler.ts";
 import { ClusterSource } from "../../admin/backup/source.ts";
 import type { AdminPorts } from "../../admin/ports.ts";
-import { isRestoring } from "../../admin/status/restores.ts";
+import { isRestoring, keyspaceHolds } from "../../admin/status/restores.ts";
 import { ignoreDamage } from "../../backup/format.ts";
 import { hasOtherCluster } from "../../backup/points/catalog.ts";
 import { expirePoints } from "../../backup/points/expire.ts";
@@ -49,7 +49,8 @@ export function restorePointPorts(
     lockPeriod: core.settings.workflowLockPeriod,
     record: () => core.fleet.restorePoints,
     send: async (command) => (await core.fleetCommand(command)).holdsLock,
-    isRestoring: () => isRestoring(admin.directory()) || heldGroups(core.fleet).length > 0,
+    isRestoring: () =>
+      isRestoring(keyspaceHolds(admin.directory())) || heldGroups(core.fleet).length > 0,
     async syncDirectory() {
       await admin.directoryCommand(emptyReport(Date.now()));
     },

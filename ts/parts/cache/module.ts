@@ -30,6 +30,8 @@ export interface Entry extends UsageTimes {
 interface Lease {
   readonly type: "lease";
   readonly id: string;
+  /** The computation may have read data that a restore has undone, so its result is not stored. */
+  readonly isOutdated?: true;
 }
 
 interface Tag extends UsageTimes {
@@ -116,6 +118,10 @@ export const cacheModule: ValuePerKey<
   builtInVersion: 1,
   readsLocally: true,
   asPut: (_key, command) => putOf(command),
+  leases: {
+    afterRestore: (kept) => (kept.type === "lease" ? { ...kept, isOutdated: true } : undefined),
+    isUpkeep: (command) => command?.type === "renew" || command?.type === "release",
+  },
   command(kept, size, _key, command, context) {
     const store = (next: CacheRecord, { lifetime, size = 1 }: Retention) => {
       context.endsAt = context.now + lifetime;
@@ -130,6 +136,7 @@ export const cacheModule: ValuePerKey<
       }
       case "fill":
         if (kept?.type !== "lease" || kept.id !== command.entry.id) break;
+        if (kept.isOutdated) return [false, 1, undefined, 0];
         return store(withUsageTimes(command.entry, command, context), command);
       case "lease":
         if (kept !== undefined && (kept.type !== "entry" || kept.id !== command.stale)) break;

@@ -137,7 +137,16 @@ export class Dispatcher {
   private isBlocked(call: Call): boolean {
     const { shard, keys } = this.context;
     if (shard.blocked === undefined || call.hasNoCaller || !shard.owns(call.hash)) return false;
-    return blocksKey(shard.blocked, keys.get(call).key);
+    return blocksKey(shard.blocked, keys.get(call).key) && !this.isLeaseUpkeep(call);
+  }
+
+  private isLeaseUpkeep(call: Call): boolean {
+    try {
+      return this.context.runner.module.leases?.isUpkeep(readArgument(call)) === true;
+    } catch {
+      // A malformed command is refused once it runs.
+      return false;
+    }
   }
 
   /** Logs a command on an unowned, locked or blocked key, to be parked, redirected or retried. */
@@ -145,7 +154,8 @@ export class Dispatcher {
     this.queues.send({
       call,
       write: (writer) => {
-        writer.addCall(call.sender, call.request, encodedKey(call), parkedArgument(call));
+        const key = this.context.onlyKey?.encoded ?? encodedKey(call);
+        writer.addCall(call.sender, call.request, key, parkedArgument(call));
       },
       onResult: (effect) => this.answered(call, (effect as readonly Answer[])[0]),
     });
@@ -170,7 +180,8 @@ export class Dispatcher {
   private dispatchKeyless(call: Call): void {
     call.key = this.context.onlyKey;
     if (call.key !== null) {
-      this.dispatch(call);
+      if (this.bulk.isBlocking) this.bulk.hold(() => this.dispatch(call));
+      else this.dispatch(call);
       return;
     }
     let command: ShardCommand | ClearCommand | null | undefined;

@@ -21,6 +21,8 @@ export interface LeaderContext extends ShardContext {
     readonly applied: number;
     /** The refusal for a hash that the shard does not own, or `null`. */
     outside(hash: number): Refusal | null;
+    /** Call when an entry may have changed a consensus group's hold. */
+    refreshGroupHold(): void;
     answerListedFromCache(sought: LookupKey, argument: undefined): unknown;
   };
   readonly upgrades: ClusterUpgrades;

@@ -138,6 +138,7 @@ export class Leadership {
       queues: this.queues,
       range: () => shard.range,
       blocked: () => shard.mayBeBlocked,
+      admitsRestore: (command) => shard.admitsRestore(command),
       spool: context.spool,
       puts: this.puts,
       hashOf: context.hashOf,
@@ -443,6 +444,7 @@ export class Leadership {
       this.deliverEarlierHookEvents();
       this.transactions.abandonedEntryApplied(index);
     }
+    if (this.bulk.isBlocking) this.context.shard.refreshGroupHold();
     const { effects, released, needsFence } = readApplyResult(result);
     this.queues.sessions.enablesFence = needsFence;
     this.queues.committed(number, index, since, effects, deliveredAt);
@@ -507,9 +509,14 @@ export class Leadership {
     await this.control.logAlone((writer) => writer.addIndexKeys(declared));
   }
 
-  /** Adds or forgets idempotency keys. Resolves to `false` if the entry may have been lost. */
-  restoreIds(ids: readonly CommandId[]): Promise<boolean> {
-    return this.control.logAlone((writer) => this.queues.ids.writeRestored(writer, ids));
+  /** Adds or forgets idempotency keys. Resolves to `false` if that may not have happened. */
+  async restoreIds(ids: readonly CommandId[], owner: string | undefined): Promise<boolean> {
+    let isAdmitted = false;
+    const isLogged = await this.control.logAlone((writer) => {
+      isAdmitted = this.context.shard.admitsRestore({ owner });
+      this.queues.ids.writeRestored(writer, isAdmitted ? ids : []);
+    });
+    return isLogged && isAdmitted;
   }
 
   get bytesLogged(): number {

@@ -1,10 +1,12 @@
 /** The JavaScript side of a shard whose state lives in the engine. */
 
+import { isDeepStrictEqual } from "node:util";
 import { Reader, Writer, writeKey } from "../../base/codec/index.ts";
 import type { BlockedKeys } from "../../base/codec/key-prefix.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { pause } from "../../base/flow/deadline.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
+import { isClaimedBy, type RestoreHold } from "../../base/restore-hold.ts";
 import type {
   KeyHash,
   NativeEngine,
@@ -58,6 +60,7 @@ import { planRestore } from "../protocol/restore.ts";
 import type { HashRange } from "../protocol/status.ts";
 import { KeyLookup } from "../read-cache/key-lookup.ts";
 import { KeyspaceFollowers, LocalReads } from "../read-cache/local-reads.ts";
+import { readGroupHold } from "./group-hold.ts";
 import { IndexBuilder } from "./index-builder.ts";
 import type { IndexCoverage } from "./index-coverage.ts";
 import { Leadership } from "./leadership.ts";
@@ -98,6 +101,8 @@ export interface NativeShardOptions {
   readonly hasOneKey?: boolean;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
   readonly hashOf?: (encoded: Uint8Array) => KeyHash | null;
+  /** Whether the local directory lets the restore with this token write to the keyspace. */
+  readonly hasClaim?: (owner: string) => boolean;
 }
 
 /**
@@ -142,6 +147,9 @@ export class NativeShard extends NativeMachine implements HostedShard {
   /** When the restore that holds the keyspace began, or `null`. */
   heldSince: number | null = null;
   blocked: readonly BlockedKeys[] | undefined = undefined;
+  /** The hold on a consensus group. Kept current only while this node leads. */
+  groupHold: RestoreHold | null = null;
+  private readonly hasClaim: NativeShardOptions["hasClaim"];
   /** The module as it was bound, and the variant of it that runs. */
   private boundModule: ValuePerKey;
   module: ValuePerKey;
@@ -173,6 +181,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.heap = heap;
     this.callers = callers;
     this.hashOf = options.hashOf;
+    this.hasClaim = options.hasClaim;
     this.keyspace = keyspace;
     this.group = group;
     this.boundModule = module;
@@ -260,6 +269,19 @@ export class NativeShard extends NativeMachine implements HostedShard {
   /** `blocked`, or all keys while this node's directory lags behind the shard's log. */
   get mayBeBlocked(): readonly BlockedKeys[] {
     return this.unique.isBehind ? [EVERY_KEY] : (this.blocked ?? []);
+  }
+
+  admitsRestore({ owner, ifHold }: Pick<ConflictRule, "owner" | "ifHold">): boolean {
+    if (ifHold !== undefined) return isDeepStrictEqual(ifHold, this.groupHold);
+    if (owner === undefined) return true;
+    if (this.onlyKey !== null) return isClaimedBy(this.groupHold, owner);
+    return !this.unique.isBehind && this.hasClaim?.(owner) === true;
+  }
+
+  refreshGroupHold(): void {
+    if (this.onlyKey === null) return;
+    this.groupHold = readGroupHold(this.engine, this.group);
+    this.blocked = this.groupHold?.blocks;
   }
 
   /** The local replica's status. */
@@ -633,8 +655,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
   }
 
   /** Adds or forgets idempotency keys. Resolves to `false` if that may not have happened. */
-  async restoreIds(ids: readonly CommandId[]): Promise<boolean> {
-    return this.leaderInfo !== null && this.leadership.restoreIds(ids);
+  async restoreIds(ids: readonly CommandId[], owner?: string): Promise<boolean> {
+    return this.leaderInfo !== null && this.leadership.restoreIds(ids, owner);
   }
 
   /** A consensus group's key and committed value. */
@@ -676,6 +698,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       leaderInfo.start,
       leaderInfo.end,
     ];
+    this.refreshGroupHold();
   }
 
   /** Refreshes the shard's range after a transfer step. */

@@ -127,6 +127,13 @@ export interface ValuePerKey<
    * `since`, holds the keyspace.
    */
   whileRestoring?(since: number): ValuePerKey<Value, Key, Command, Ret, Query, QueryRet>;
+  /** @internal For modules whose values may be leases, which a restore leaves to their holders. */
+  readonly leases?: {
+    /** What a restore writes instead of deleting or replacing a value, if that is a lease. */
+    afterRestore(value: Value): Value | undefined;
+    /** Whether a command only renews or releases a lease, so that no restore blocks it. */
+    isUpkeep(command: Command): boolean;
+  };
   /** @internal The default of `localReads`, which also applies where a member hosts the module. */
   readonly readsLocally?: boolean | undefined;
   /** @internal A query whose result is the value itself, which the leader's engine can answer. */

@@ -6,7 +6,7 @@ import type { ReadGate, StateMachine } from "../../replica/machine/machine.ts";
 import type { Expiry } from "../module/expiry.ts";
 import type { ShardObserver } from "../module/observer.ts";
 import type { Shard, ShardEntry } from "./entry.ts";
-import type { StatisticsReply } from "./requests.ts";
+import type { ConflictRule, StatisticsReply } from "./requests.ts";
 import type { HashRange } from "./status.ts";
 
 /** A key in all the forms that a lookup needs. */
@@ -26,6 +26,8 @@ export interface HostedShard extends StateMachine, Shard {
   readonly keyspace: string;
   /** The keys that unfinished restores overwrite. */
   readonly blocked?: readonly BlockedKeys[] | undefined;
+  /** Whether the conditions of a restore's write are met. */
+  admitsRestore(rule: Pick<ConflictRule, "owner" | "ifHold">): boolean;
   /**
    * Whether the local directory lists this shard. An unlisted shard may belong to an earlier or
    * later keyspace of the same name, so its entries are invisible.

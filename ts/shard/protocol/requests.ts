@@ -8,6 +8,7 @@
 
 import type { Preview, PreviewOptions } from "../../base/codec/preview.ts";
 import type { KeyFailure } from "../../base/errors.ts";
+import type { RestoreHold } from "../../base/restore-hold.ts";
 import type { SessionMark } from "../../replica/machine/machine.ts";
 import type { PackedAnswer, PackedRetainedResult } from "../../replica/machine/result.ts";
 import type { CopyProgress } from "./copy-progress.ts";
@@ -47,8 +48,10 @@ export interface ConflictRule {
   readonly exact?: boolean | undefined;
   /** The values come from an import, so the leader writes nothing if its schema refuses one. */
   readonly isImport?: boolean | undefined;
-  /** The leader writes nothing unless the restore with this token blocks keys there. */
+  /** The leader writes nothing unless the restore with this token still has its claim. */
   readonly owner?: string | undefined;
+  /** A consensus group's leader writes nothing unless the group has this hold. */
+  readonly ifHold?: RestoreHold | null | undefined;
 }
 
 /** A command without a key. */

@@ -59,6 +59,7 @@ export function planRestore(
 } | null {
   const calls: EntryImage[] = [];
   const taken: TakenEntry[] = [];
+  const leases: EntryImage[] = [];
   let equal = 0;
   let differing = 0;
   let deleted = 0;
@@ -70,6 +71,12 @@ export function planRestore(
     if (image.hash < start || image.hash >= end) continue;
     if (image.size === HOOK_CALL_SIZE) {
       calls.push(image);
+      continue;
+    }
+    const isReplaced = exact || (overwrite && !isExpired(image, now));
+    const lease = isReplaced ? survivingLease(module, image, find) : undefined;
+    if (lease !== undefined) {
+      leases.push(lease);
       continue;
     }
     if (isGone(image, now)) {
@@ -100,7 +107,21 @@ export function planRestore(
   if (differing > 0 && !overwrite && !keepExisting) taken.length = 0;
   const counts = { placed: taken.length - deleted, equal, ...(exact && { deleted }) };
   const conflicts = keepExisting ? { differing: 0, kept: differing } : { differing };
-  return { taken, calls, reply: { type: "placed", start, end, ...counts, ...conflicts, example } };
+  const reply = { type: "placed", start, end, ...counts, ...conflicts, example } as const;
+  return { taken: [...taken, ...leases], calls, reply };
+}
+
+/** The entry that leaves a key to the process that has leased it, if any has. */
+function survivingLease(
+  module: ValuePerKey | undefined,
+  image: EntryImage,
+  find: (image: EntryImage) => CurrentEntry | undefined,
+): EntryImage | undefined {
+  const present = module?.leases && find(image);
+  if (present?.value === undefined) return undefined;
+  const value = module?.leases?.afterRestore(present.value);
+  if (value === undefined) return undefined;
+  return { ...image, value, size: present.size, ends: present.ends ?? 0, alarms: null };
 }
 
 /** Whether an entry's TTL has run out. */

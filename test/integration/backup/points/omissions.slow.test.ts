@@ -1,13 +1,16 @@
 /** Restore points leave out the keyspaces that they cannot read, and say so. */
 import { expect, it, vi } from "vitest";
+import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { listPoints } from "../../../../ts/backup/points/catalog.ts";
 import { expirePoints } from "../../../../ts/backup/points/expire.ts";
 import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
 import { ShardTransactions } from "../../../../ts/shard/leader/transactions/shard-transactions.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../../../ts/shard/protocol/transaction-record.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { raftKv } from "../../cli/support.ts";
 import { freeAddresses, QUICK_CLUSTER } from "../../node/support/cluster.ts";
 import { expectCode } from "../../node/support/errors.ts";
+import { lifecycleOf } from "../../node/support/internals.ts";
 import { metricOf } from "../../node/support/metrics.ts";
 import { counterModule } from "../../node/support/modules.ts";
 import { newNode, openNode, scratchDirectory } from "../../node/support/nodes.ts";
@@ -57,16 +60,17 @@ it("the last point with a keyspace that nobody opens stays until the keyspace is
   expect(names.filter((name) => /000000000[1-4]\.json|kept|data\/0+[12]-/.test(name))).toEqual([]);
 });
 
-it("a lost shard stops only its own keyspace's points, which the status names", async () => {
+it("a lost shard stops only its own keyspace's points, even that of transaction IDs", async () => {
   const backup = { to: scratchDirectory(), every: 1_000 };
   await using cluster = await createTestCluster({ options: { backup, workflowLockPeriod: 2_000 } });
   const [first] = cluster.nodes as [TestNode];
   for (const { kv } of cluster.nodes) await openStore({ kv });
-  await openStore({ kv: first.kv, name: "scratch" });
+  const name = TRANSACTION_IDS_KEYSPACE;
+  await (await openStore({ kv: first.kv })).atomic().set("order", "open").commit({ id: "a" });
   await cluster.settled();
-  await first.kv.setKeyspaceOptions("scratch", { replicas: 1 });
+  await first.kv.setKeyspaceOptions(name, { replicas: 1 });
   const owner = await eventually("a single replica", async () => {
-    const [shard] = await first.fleet.admin.shards("scratch");
+    const [shard] = await first.fleet.admin.shards(name);
     return shard?.members.length === 1 && cluster.nodes.find(({ name }) => name === shard.leader);
   });
   const { kv, fleet } = cluster.nodes.find((it) => it !== owner) as TestNode;
@@ -82,9 +86,28 @@ it("a lost shard stops only its own keyspace's points, which the status names", 
     },
     30_000,
   );
-  expect(status.warnings).toContainEqual(expect.stringContaining("points leave out scratch"));
+  expect(status.warnings).toContainEqual(expect.stringContaining(`points leave out ${name}`));
   expect(metricOf(await fleet.metrics(), "restore_point_omitted_keyspaces")).toBe(1);
   expect(Object.keys(await contentOf(backup.to))).toEqual(["store"]);
+  expect(await fleet.admin.restore(backup.to, { exact: true })).toMatchObject({
+    keyspaces: [{ name: "store", equal: 1 }],
+    omitted: [{ name }],
+  });
+});
+
+it("a point without the IDs of transactions makes a restore forget none", async () => {
+  const [node, storage] = [await openNode(), newStorage()];
+  const store = await openStore<number>({ kv: node.kv });
+  const feed = () => store.atomic().increment("sum", 1).commit({ id: "saved" });
+  await feed();
+  const source = new ClusterSource(lifecycleOf(node).adminPorts());
+  const { take } = source.snapshots;
+  const omitted = [{ name: TRANSACTION_IDS_KEYSPACE, reason: "it has no leader" }];
+  source.snapshots.take = async (keyspaces) => ({ ...(await take(keyspaces)), omitted });
+  await addPoint(node, storage, { source });
+  await node.fleet.admin.restore(storage.location, { exact: true });
+  await feed();
+  expect(await store.get("sum")).toBe(1);
 });
 
 it("an unopened keyspace with an unfinished transaction does not stop the others' points", async () => {

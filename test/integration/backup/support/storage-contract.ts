@@ -53,9 +53,7 @@ export function testStorage(newLocation: () => Promise<string>, largeBytes: numb
     for (const name of ["a/b/c", "a/bc", "a/d", "ab"]) await storage.write(name, Buffer.from(name));
     expect(await namesIn(storage, "a/")).toEqual(["a/b/c", "a/bc", "a/d"]);
     expect(await namesIn(storage, "a/b")).toEqual(["a/b/c", "a/bc"]);
-    expect(await collect(storage.list("ab"))).toEqual([
-      { name: "ab", bytes: 2, modifiedAt: expect.any(Date) },
-    ]);
+    expect(await collect(storage.list("ab"))).toEqual([{ name: "ab", bytes: 2 }]);
     await storage.remove(["a/b/c", "never/written", "ab"]);
     expect(await namesIn(storage)).toEqual(["a/bc", "a/d"]);
     const error = await expectCode(() => bytesOf(storage, "a/b/c"), "BACKUP_DAMAGED");

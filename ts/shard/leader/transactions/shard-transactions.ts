@@ -400,7 +400,7 @@ export class ShardTransactions {
     const { blocked } = this.context.shard;
     if (type === "reserve") return false;
     const [, , isRestore, owner] = keys[0]?.[1][0] ?? [];
-    if (isRestore) return owner !== undefined && !blocked?.some((it) => it.owner === owner);
+    if (isRestore) return !this.context.shard.admitsRestore({ owner });
     return blocked !== undefined && keys.some(([key]) => blocksKey(blocked, key));
   }
 

@@ -10,7 +10,7 @@ import type { Call } from "../../commands/calls.ts";
 import { readAnswer, stale } from "../../format/entry.ts";
 import type { ValuePerKey } from "../../module/module.ts";
 import type { ShardObserver } from "../../module/observer.ts";
-import type { SelectedReply, ShardReply } from "../../protocol/requests.ts";
+import type { ConflictRule, SelectedReply, ShardReply } from "../../protocol/requests.ts";
 import type { HashRange } from "../../protocol/status.ts";
 import type { LocalSpool } from "../shard-context.ts";
 import type { KeyQueues } from "./key-queues.ts";
@@ -44,6 +44,7 @@ export interface BulkOperationsContext {
   range(): HashRange;
   /** The keys that only a restore may change. */
   blocked(): readonly BlockedKeys[];
+  admitsRestore(rule: ConflictRule): boolean;
   /** The refusal for a hash that the shard does not own, or `null`. */
   outside(hash: number): Refusal | null;
   /** Resumes work outside an engine event. */

@@ -124,10 +124,8 @@ export class BulkOperations {
     }
     if (isAnswered(this.context, call, null)) return true;
     if (command.type === "place") {
-      const { owner } = command;
-      if (owner === undefined || this.context.blocked().some((it) => it.owner === owner))
-        return place(this.context, call, command);
-      // Either directory replica may be behind. The sender checks its claim, and tries again.
+      if (this.context.admitsRestore(command)) return place(this.context, call, command);
+      // Either side may be behind. The sender checks its claim, and tries again.
       this.context.settled(call, resultOf(NOTHING_PLACED));
       return true;
     }

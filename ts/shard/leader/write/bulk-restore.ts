@@ -67,7 +67,8 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
       const terms = checks.isEnforcing ? checks.termsOf(queues.values.refresh(key).value) : null;
       // An overwriting restore has ordered its writes by the saved terms, and could never finish if
       // others were refused. The index is searched for duplicates afterwards.
-      if (command.owner !== undefined) terms?.push(...checks.termsFromUpgrade(saved));
+      if (command.overwrite && command.owner !== undefined)
+        terms?.push(...checks.termsFromUpgrade(saved));
       if (terms !== null) checks.replaced(key, terms, value);
       key.add(perKeyCall);
       key.set(value, size);
