@@ -8,6 +8,7 @@ import { eventually, sleep } from "../../../integration/node/support/waiting.ts"
 import type { Fault } from "../../nemesis.ts";
 import type { ChaosNode } from "../../support/chaos-node.ts";
 import { anyOf } from "../feature.ts";
+import { PRODUCTS } from "../models.ts";
 import { KEYSPACES } from "../shop.ts";
 import { ADMIN, CliFailed, runCli } from "./cli.ts";
 import { type Copy, judgeCopy, type Verdict } from "./fresh-node.ts";
@@ -73,11 +74,12 @@ export class Archive {
     this.taking = Promise.all([this.taking, ...attempts]);
   }
 
-  /** Waits for a new whole point, and adds a backup and an export unless the faults allowed one. */
+  /** Adds a new whole point, an export by prefix, and the copies that the faults did not allow. */
   async complete(): Promise<void> {
     const before = this.unchecked.length;
     for (const kind of ["backup", "export"] as const)
       if (!this.checked.some((it) => it.kind === kind)) await this.take(kind, anyOf(this.nodes));
+    await this.take("export", anyOf(this.nodes), anyOf(PRODUCTS)[0]);
     await eventually("a whole restore point after the last fault", () =>
       this.unchecked.slice(before).some((it) => it.kind === "point" && it.lacking.length === 0),
     );
@@ -111,15 +113,17 @@ export class Archive {
   }
 
   /** Takes a copy with the CLI. The next `check` restores it. */
-  async take(kind: "backup" | "export", node: ChaosNode): Promise<void> {
+  async take(kind: "backup" | "export", node: ChaosNode, category?: string): Promise<void> {
     const address = await node.call<string>("adminAddress");
     const location = this.newLocation(kind);
-    const only = kind === "export" ? EXPORTED[this.exports++ % EXPORTED.length] : undefined;
+    const next = kind === "export" ? EXPORTED[this.exports++ % EXPORTED.length] : undefined;
+    const only = category === undefined ? next : "products";
     const flags = only === undefined ? [] : ["--keyspace", only];
+    if (category !== undefined) flags.push("--prefix", JSON.stringify([category]));
     const mark = this.timeline.mark();
     await runCli(address, [kind, location, ...flags], node.nodeEnv.wrapper);
     const lacking = only === undefined ? [] : KEYSPACES.filter((name) => name !== only);
-    this.unchecked.push({ kind, location, lacking, span: this.timeline.spanSince(mark) });
+    this.unchecked.push({ kind, location, lacking, category, span: this.timeline.spanSince(mark) });
   }
 
   private async checkOne(copy: Copy): Promise<void> {

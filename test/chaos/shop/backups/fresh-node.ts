@@ -2,6 +2,7 @@
 import { createNode } from "raft-kv";
 import { readBooks } from "../books.ts";
 import { alwaysWithout, checkShop, judge, SETTLED, untilEmpty } from "../checker.ts";
+import { onlyCategory } from "../features/bulk.ts";
 import { FEATURES } from "../features/index.ts";
 import { Journal } from "../journal.ts";
 import { KEYSPACES } from "../shop.ts";
@@ -18,6 +19,8 @@ export interface Copy {
   readonly time?: number;
   /** The keyspaces that it says it leaves out. An export has only one. */
   readonly lacking: readonly string[];
+  /** The prefix of an export of the products. */
+  readonly category?: string | undefined;
   readonly span: CopySpan;
 }
 
@@ -57,7 +60,11 @@ export async function judgeCopy(
     const { shop, journal } = workload.caller;
     const inherited = Journal.read(folder, copy.span);
     const books = await readBooks(shop);
-    let violations = judge(books, inherited, alwaysWithout(copy.lacking));
+    const invariants =
+      copy.category === undefined
+        ? alwaysWithout(copy.lacking)
+        : { "an export has exactly its prefix": onlyCategory(copy.category) };
+    let violations = judge(books, inherited, invariants);
     if (violations.length === 0 && copy.lacking.length === 0) {
       // The jobs, alarms, TTLs and hook calls that were pending must catch up.
       workload.services.start();

@@ -1,5 +1,6 @@
 /** A delivery is a bulk command on the products of one category. */
-import { anyOf, type Caller, type Feature, repeated } from "../feature.ts";
+import type { ReadonlyBooks } from "../books.ts";
+import { anyOf, type Caller, type Feature, type Invariant, repeated } from "../feature.ts";
 import { PRODUCTS } from "../models.ts";
 
 declare module "../journal.ts" {
@@ -18,15 +19,27 @@ async function deliver({ shop, journal, newId }: Caller): Promise<void> {
   journal.record("delivered", { id, category, changed });
 }
 
+function* missing({ products }: ReadonlyBooks, category: string, id: string) {
+  for (const key of productsOf(category).map(String))
+    if (!products.get(key)?.deliveries.includes(id)) yield `${key} lacks ${id}`;
+}
+
+/** The invariant of an export with one category as its prefix. */
+export function onlyCategory(category: string): Invariant {
+  return function* (books, journal) {
+    for (const key of books.products.keys()) if (key.split(",")[0] !== category) yield key;
+    for (const it of journal.all("delivered"))
+      if (it.category === category) yield* missing(books, category, it.id);
+  };
+}
+
 export const bulk: Feature = {
   actions: { "deliver a category": { pauseMs: 2_000, run: deliver } },
   always: {
-    *"a bulk command changes each selected key"({ products }, journal) {
+    *"a bulk command changes each selected key"(books, journal) {
       for (const { id, category, changed } of journal.all("delivered")) {
-        const selected = productsOf(category).map(String);
-        if (changed !== selected.length) yield `${id} counted ${changed} keys`;
-        for (const key of selected)
-          if (!products.get(key)?.deliveries.includes(id)) yield `${key} lacks ${id}`;
+        if (changed !== productsOf(category).length) yield `${id} counted ${changed} keys`;
+        yield* missing(books, category, id);
       }
     },
     *"a bulk command changes no key twice, and no other key"({ products }) {
