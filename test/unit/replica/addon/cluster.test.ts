@@ -50,12 +50,16 @@ async function bindWanted({ engine, collector }: Node): Promise<void> {
   await engine.bindGroup(GROUP);
 }
 
-/** Waits until all members agree on a leader. */
+/**
+ * Waits until all nodes agree on a leader and have the membership. A heartbeat can name the leader
+ * before the first entry arrives, and a replica without members refuses commands.
+ */
 async function leaderOf(nodes: readonly Node[]): Promise<Node> {
   for (;;) {
     const found = await Promise.all(nodes.map(({ engine }) => engine.groupStatus(GROUP)));
     const leader = nodes.find(({ member }) => found.every((it) => it.leader === member.node));
-    if (leader !== undefined) return leader;
+    const haveMembers = found.every((it) => it.members.length === nodes.length);
+    if (leader !== undefined && haveMembers) return leader;
     await new Promise((resolve) => setTimeout(resolve, 10));
   }
 }
