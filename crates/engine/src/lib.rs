@@ -67,4 +67,4 @@ pub use shards::{
 };
 pub use statistics::{EngineStatistics, JournalStatistics};
 #[doc(hidden)]
-pub use world::{InjectedBugs, PutGuard, ReadLeaseGuard, World};
+pub use world::{InjectedBugs, PutGuard, ReadLeaseGuard, SharingGuard, World};

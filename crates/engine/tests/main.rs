@@ -16,6 +16,7 @@ mod read_leases;
 mod recovery;
 mod removal;
 mod replication;
+mod shared_groups;
 mod snapshots;
 mod storage;
 mod support;

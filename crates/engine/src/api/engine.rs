@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{join_all, join4};
@@ -17,6 +16,7 @@ use crate::host::{EventQueue, StateMachineHost, dispatch, lease_slots};
 use crate::lifecycle::{self, OpenMode};
 use crate::node::{
     DiskState, EngineOptions, NodeIdentity, Shared, Work, listen_to_journal, open_journal,
+    stored_groups,
 };
 use crate::statistics::EngineStatistics;
 use crate::world::blocking;
@@ -79,12 +79,10 @@ impl Engine {
     #[must_use]
     pub fn stored_groups(&self) -> Vec<StoredGroup> {
         let journals = self.0.journals();
-        let groups = journals.iter().flat_map(Journal::groups);
-        let stored = groups.filter_map(|group| {
-            let descriptor = self.0.log(group).state().descriptor?;
-            Some(StoredGroup { group, descriptor })
-        });
-        stored.collect()
+        let stored = journals.iter().flat_map(stored_groups);
+        stored
+            .map(|(group, descriptor)| StoredGroup { group, descriptor })
+            .collect()
     }
 
     /// Creates a single-member group and returns its lease slot once this node is the leader. An
@@ -185,8 +183,8 @@ impl Engine {
 
     /// Resumes a led group's clock from the timestamp (Unix ms) of the host's last applied entry.
     pub fn resume_time_from(&self, group: u32, time_ms: f64) {
-        if let Some(group) = self.0.find(group) {
-            group.replica.stamper.resume_time_from(time_ms);
+        if let Some(endpoint) = self.0.find_endpoint(group) {
+            endpoint.stamper.resume_time_from(time_ms);
         }
     }
 
@@ -235,7 +233,7 @@ impl Engine {
         let level = all.iter().filter(|it| it.replica.has_caught_up());
         let behind = shared.catching_up();
         EngineStatistics {
-            groups: shared.group_count() as u64,
+            groups: (all.len() + shared.remote().count()) as u64,
             groups_catching_up: behind.len() as u64,
             groups_stranded: behind.iter().filter(|it| it.replica.is_stranded()).count() as u64,
             groups_damaged: all.iter().filter_map(|it| it.replica.damaged()).count() as u64,
@@ -245,8 +243,8 @@ impl Engine {
             groups_in_doubt: all.iter().filter(|it| it.is_in_doubt()).count() as u64,
             read_leases_held: all
                 .iter()
-                .filter(|it| it.replica.holds_read_lease())
-                .count() as u64
+                .map(|it| it.replica.read_leases_held())
+                .sum::<u64>()
                 + self.client_leases_held(),
             read_leases_granted: all.iter().map(|it| it.replica.read_grants.holders()).sum(),
             groups_left_over: shared.journal.vote_only_groups().len() as u64,
@@ -281,12 +279,10 @@ async fn close(shared: Arc<Shared>) -> Result<(), EngineError> {
     shared.memory.is_closing.store(true, Ordering::Relaxed);
     let groups = shared.all();
     // Groups that are still opening would otherwise replay their whole logs.
-    let destinations = shared.destinations().into_iter();
-    let opening = destinations.filter(|it| !shared.running.lock().contains_key(&it.queue().group));
-    opening.for_each(|destination| destination.halt());
+    shared.halt(|it| !shared.running.lock().contains_key(&it.id));
     let stepping_down = health::step_down(&shared, &groups, health::StepDownReason::Closing);
     let revoking = groups.iter().map(|it| &it.replica.read_grants);
-    let revoking = revoking.map(|it| it.suspend_client_leases(Duration::MAX));
+    let revoking = revoking.map(|it| it.end_client_leases());
     let (follower, client) = (shared.renewer.close(), shared.client_renewer.close());
     join4(stepping_down, follower, client, join_all(revoking)).await;
     join_all(

@@ -8,7 +8,7 @@ use raft_kv_journal::Journal;
 
 use crate::api::engine::Engine;
 use crate::error::EngineError;
-use crate::groups::Destination;
+
 use crate::lifecycle;
 use crate::node::{Shared, Work};
 use crate::world::blocking;
@@ -51,8 +51,7 @@ async fn kill(shared: Arc<Shared>) -> Result<(), EngineError> {
     }
     shared.closing.store(true, Ordering::SeqCst);
     let groups = shared.all();
-    let destinations = shared.destinations();
-    destinations.iter().for_each(Destination::halt);
+    shared.halt(|_| true);
     // Disconnect first, so that peers see none of the teardown.
     if let Some(nodes) = shared.nodes.get() {
         nodes.transport().close().await;

@@ -9,6 +9,7 @@ mod pins;
 mod read_leases;
 mod removals;
 mod shards;
+mod shared_groups;
 
 pub use engine::{Engine, StoredGroup};
 pub use inspection::{InspectedEntry, Inspection};

@@ -19,10 +19,9 @@ impl Engine {
         if distinct.len() < groups.len() {
             return None;
         }
-        let open = groups.iter().map(|&group| self.0.find(group));
+        let open = groups.iter().map(|&group| self.0.find_shard(group));
         let open: Vec<_> = open.collect::<Option<_>>()?;
-        let shards = open.iter().map(|it| it.replica.shard.as_ref());
-        NativeShard::pin_all(&shards.collect::<Option<Vec<_>>>()?)
+        NativeShard::pin_all(&open.iter().map(|(_, it)| &it.native).collect::<Vec<_>>())
     }
 
     /// Keeps the groups' new entries out of their logs for a while. A zero duration ends that.
@@ -33,9 +32,9 @@ impl Engine {
     /// The memory that only a pinned view keeps alive, given the next `newer` view of its group or
     /// else the replica.
     pub async fn bytes_retained(&self, group: u32, view: Shard, newer: Option<Shard>) -> u64 {
-        let open = self.0.find(group);
+        let open = self.0.find_shard(group);
         let bytes = world::blocking(move || {
-            let newer = newer.or_else(|| Some(open?.replica.shard.as_ref()?.view().1));
+            let newer = newer.or_else(|| Some(open?.1.native.view().1));
             newer.map_or(view.bytes(), |newer| view.bytes_retained(&newer))
         });
         bytes.await.unwrap_or(0)

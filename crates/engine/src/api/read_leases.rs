@@ -27,26 +27,28 @@ impl Engine {
     /// Sets the version of the host's module for an open shard. A leader grants read leases only to
     /// holders with its own version. `None`, the initial value, turns them off on this replica.
     pub fn allow_read_leases(&self, group: u32, version: Option<&str>) {
-        let Some(group) = self.0.find(group) else {
+        let Some((group, shard)) = self.0.find_shard(group) else {
             return;
         };
         let version = version.map(hash_version);
-        if let Some(lease) = group.replica.read_lease() {
-            lease.set_version(version);
-            group.replica.read_grants.set_version(version);
-        }
+        shard.native.read_lease.set_version(version);
+        group.replica.read_grants.set_version(shard.id, version);
     }
 
     /// Requests and renews a shard's read lease for the next two seconds. A rate of 0 releases it.
     pub fn request_read_lease(&self, group: u32, reads_per_second: u32) {
         let renewer = &self.0.renewer;
-        let Some(group) = self.0.find(group).filter(|it| it.replica.shard.is_some()) else {
+        let endpoint = self.0.find_endpoint(group);
+        let Some((endpoint, shard)) = endpoint
+            .as_ref()
+            .and_then(|it| Some((it, it.shard.as_ref()?)))
+        else {
             return;
         };
         if reads_per_second == 0 {
-            renewer.withdraw(group.id);
-            group.replica.release_read_lease(LeaseObstacle::Pending);
-        } else if renewer.demand(group.id, Arc::downgrade(&group), reads_per_second) {
+            renewer.withdraw(shard.id);
+            shard.native.read_lease.release(LeaseObstacle::Pending);
+        } else if renewer.demand(shard.id, Arc::downgrade(endpoint), reads_per_second) {
             self.0.spawn(renewer.clone().run());
         }
     }
@@ -54,7 +56,7 @@ impl Engine {
     /// The memory in which an open shard publishes its read lease.
     #[must_use]
     pub fn read_lease(&self, group: u32) -> Option<Arc<ReadLeaseMemory>> {
-        Some(self.0.find(group)?.replica.read_lease()?.memory())
+        Some(self.0.find_shard(group)?.1.native.read_lease.memory())
     }
 
     /// Requests and renews a read lease from `leader` for the next two seconds, without a replica.
@@ -103,13 +105,13 @@ impl Engine {
     /// Ends the leases that clients hold on a shard that this node leads, and grants them none for
     /// `length`. Takes at most the length of a lease.
     pub fn suspend_client_leases(&self, group: u32, length: Duration) -> Work<()> {
-        let group = self.0.find(group);
+        let found = self.0.find_shard(group);
         self.0.run(async move {
-            if let Some(group) = group {
+            if let Some((group, shard)) = found {
                 group
                     .replica
                     .read_grants
-                    .suspend_client_leases(length)
+                    .suspend_client_leases(shard.id, length)
                     .await;
             }
             Ok(())

@@ -1,5 +1,6 @@
 //! Engine methods for native shards: proposals, reads, change feeds and repair.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -14,9 +15,9 @@ use crate::api::engine::Engine;
 use crate::commands::Writer;
 use crate::entries::STORED_HEADER_BYTES;
 use crate::error::EngineError;
-use crate::groups::{Destination, HostEntry};
+use crate::groups::{Destination, Group, HostEntry};
 use crate::host::Event;
-use crate::raft::Damaged;
+use crate::raft::{Damaged, ShardReplica};
 use crate::shards::{FeedQuery, NativeShard, NativeShardInfo, feed_page, feed_page_within};
 use crate::{commands, world};
 
@@ -49,7 +50,7 @@ impl Engine {
     /// shard. If not, a `RoundDue` event follows, unless the host proposes anyway.
     #[must_use]
     pub fn may_propose(&self, group: u32, commands: usize) -> bool {
-        self.0.find(group).is_none_or(|open| {
+        self.0.find_endpoint(group).is_none_or(|open| {
             open.host_commands
                 .store(commands, std::sync::atomic::Ordering::Relaxed);
             self.0.proposer.admits(&open, Writer::Host, commands)
@@ -59,7 +60,7 @@ impl Engine {
     /// Whether the host should propose `commands` that took `execution` before it runs further ones.
     #[must_use]
     pub fn should_propose_early(&self, group: u32, commands: usize, execution: Duration) -> bool {
-        self.0.find(group).is_some_and(|open| {
+        self.0.find_endpoint(group).is_some_and(|open| {
             open.host_commands
                 .store(commands, std::sync::atomic::Ordering::Relaxed);
             self.0
@@ -84,7 +85,7 @@ impl Engine {
         entry: &[u8],
         replies: Vec<(u64, Bytes)>,
     ) {
-        let Some(open) = self.0.find(group) else {
+        let Some(open) = self.0.find_endpoint(group).filter(|it| it.shard.is_some()) else {
             let unknown = false;
             return self.0.events.push(Event::EntryFailed {
                 group,
@@ -99,7 +100,7 @@ impl Engine {
             .host_commands
             .swap(0, std::sync::atomic::Ordering::Relaxed);
         let paced = self.0.proposer.begin_entry(&open, Writer::Host, commands);
-        let term = open.replica.lease.host_term();
+        let term = open.group.replica.lease.host_term();
         open.written.lock().push(HostEntry {
             number,
             term,
@@ -116,7 +117,7 @@ impl Engine {
     /// are stopped, those precede the next entry from [`Self::propose`].
     #[must_use]
     pub fn allow_puts(&self, group: u32, is_allowed: bool) -> Option<u64> {
-        let Some(open) = self.0.find(group) else {
+        let Some(open) = self.0.find_endpoint(group) else {
             return Some(0);
         };
         let mut puts = open.puts.lock();
@@ -149,10 +150,10 @@ impl Engine {
         group: u32,
         keys: Vec<u8>,
     ) -> Result<Vec<Option<Record>>, EngineError> {
-        let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
+        let (_, shard) = self.open_shard(group)?;
         let found = world::blocking(move || {
             let sought = keys_in(&keys)?;
-            Some(open.replica.shard.as_ref()?.find_all(&sought))
+            Some(shard.native.find_all(&sought))
         });
         let found = found.await.ok().flatten();
         let malformed = || EngineError::InvalidArgument("the key list is malformed".into());
@@ -247,13 +248,8 @@ impl Engine {
         has_hook: bool,
         limits: ExpiryLimits,
     ) -> Result<ExpiryBatch, EngineError> {
-        let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
-        let ended = world::blocking(move || {
-            let shard = open.replica.shard.as_ref();
-            shard.map_or(Ok(ExpiryBatch::default()), |shard| {
-                shard.collect_due(now_ms, has_hook, limits)
-            })
-        });
+        let (_, shard) = self.open_shard(group)?;
+        let ended = world::blocking(move || shard.native.collect_due(now_ms, has_hook, limits));
         let ended = ended.await.map_err(|_| EngineError::NoSuchGroup(group))?;
         ended.map_err(|_| unreadable(group))
     }
@@ -275,8 +271,7 @@ impl Engine {
     /// The timestamp (Unix ms) for commands that the leader executes now.
     #[must_use]
     pub fn group_time_ms(&self, group: u32) -> Option<f64> {
-        let group = self.0.find(group)?;
-        Some(group.replica.stamper.time_ms())
+        Some(self.0.find_endpoint(group)?.stamper.time_ms())
     }
 
     /// The reply a command would get without being executed; see
@@ -378,19 +373,21 @@ impl Engine {
     /// Whether the local replica is intact, has caught up since opening, and has little apply lag.
     #[must_use]
     pub fn is_current(&self, group: u32) -> bool {
-        let group = self.0.find(group);
-        let sound = group.filter(|it| it.replica.has_intact_state());
-        sound.is_some_and(|it| it.replica.has_caught_up() && it.replica.lag() <= WATCHED_LAG_MAX)
+        self.0.find_endpoint(group).is_some_and(|it| {
+            let replica = &it.group.replica;
+            it.shard
+                .as_ref()
+                .is_none_or(|shard| replica.is_intact(shard))
+                && replica.has_caught_up()
+                && replica.lag() <= WATCHED_LAG_MAX
+        })
     }
 
     /// Waits until a shard applies an entry past `after`. Returns `false` on timeout or if the
     /// shard is not open.
     pub async fn wait_for_changes(&self, group: u32, after: u64, wait: Duration) -> bool {
-        let Some(group) = self.0.find(group) else {
-            return false;
-        };
-        match &group.replica.shard {
-            Some(shard) => shard.wait_for_changes(after, wait).await,
+        match self.0.find_shard(group) {
+            Some((_, shard)) => shard.native.wait_for_changes(after, wait).await,
             None => false,
         }
     }
@@ -398,11 +395,10 @@ impl Engine {
     /// The state checksum requested by the entry at `index`, which is equal on consistent replicas.
     /// Returns `None` if the entry is not applied in time or a later request superseded it.
     pub async fn shard_checksum(&self, group: u32, index: u64) -> Result<Option<u64>, EngineError> {
-        let open = self.0.find(group);
-        let Some(shard) = open.as_ref().and_then(|it| it.replica.shard.as_ref()) else {
+        let Some((_, shard)) = self.0.find_shard(group) else {
             return Ok(None);
         };
-        let checksum = shard.checksum(index).await;
+        let checksum = shard.native.checksum(index).await;
         checksum.transpose().map_err(|_| unreadable(group))
     }
 
@@ -416,13 +412,16 @@ impl Engine {
     /// Any unrepaired damage of the local replica.
     #[must_use]
     pub fn damaged(&self, group: u32) -> Option<Damaged> {
-        self.0.find(group)?.replica.damaged()
+        match self.0.find_shard(group) {
+            Some((group, shard)) => group.replica.damage_of(&shard),
+            None => self.0.find(group)?.replica.damaged(),
+        }
     }
 
     /// Verifies the local snapshot. Returns `false` if it is damaged; repair starts automatically.
     pub async fn scrub(&self, group: u32) -> Result<bool, EngineError> {
-        match self.0.find(group) {
-            Some(open) => open.replica.scrub().await,
+        match self.0.find_endpoint(group) {
+            Some(open) => open.group.replica.scrub(open.shard.clone()).await,
             None => Ok(true),
         }
     }
@@ -437,8 +436,7 @@ impl Engine {
     /// state.
     #[must_use]
     pub fn begin_rebuild(&self, group: u32) -> Option<u64> {
-        let group = self.0.find(group)?;
-        group.replica.shard.as_ref().map(NativeShard::begin_rebuild)
+        Some(self.0.find_shard(group)?.1.native.begin_rebuild())
     }
 
     /// Stores a piece of the leader's [`Engine::shard_state`]. `is_first` discards earlier pieces.
@@ -448,16 +446,16 @@ impl Engine {
         piece: Vec<u8>,
         is_first: bool,
     ) -> Result<(), EngineError> {
-        let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
-        let added = world::blocking(move || open.replica.add_to_rebuild(&piece, is_first));
+        let (open, shard) = self.open_shard(group)?;
+        let added = world::blocking(move || open.replica.add_to_rebuild(&shard, &piece, is_first));
         Ok(added.await.map_err(|_| EngineError::Closed)??)
     }
 
     /// Replaces the local state with the stored pieces. On `false`, fetch a newer state and retry.
     pub async fn rebuild_shard(&self, group: u32, index: u64) -> Result<bool, EngineError> {
-        let open = self.0.find(group).ok_or(EngineError::NoSuchGroup(group))?;
+        let (open, shard) = self.open_shard(group)?;
         let replica = open.replica.clone();
-        let rebuilt = world::blocking(move || replica.rebuild(index));
+        let rebuilt = world::blocking(move || replica.rebuild(&shard, index));
         match rebuilt.await {
             Ok(Ok(true)) => {
                 self.0.proposer.request_snapshot(&open);
@@ -470,16 +468,22 @@ impl Engine {
 
     /// Cancels or finishes a rebuild.
     pub fn end_rebuild(&self, group: u32) {
-        if let Some(open) = self.0.find(group) {
-            open.replica.end_rebuild();
+        if let Some((_, shard)) = self.0.find_shard(group) {
+            shard.end_rebuild();
         }
     }
 
     /// Queries a native shard if its state is loaded.
     fn shard<T>(&self, group: u32, ask: impl FnOnce(&NativeShard) -> T) -> Option<T> {
-        let group = self.0.find(group)?;
-        let shard = group.replica.shard.as_ref();
+        let endpoint = self.0.find_endpoint(group)?;
+        let shard = endpoint.shard.as_ref().map(|it| &it.native);
         shard.filter(|shard| shard.is_loaded()).map(ask)
+    }
+
+    fn open_shard(&self, group: u32) -> Result<(Arc<Group>, Arc<ShardReplica>), EngineError> {
+        self.0
+            .find_shard(group)
+            .ok_or(EngineError::NoSuchGroup(group))
     }
 }
 

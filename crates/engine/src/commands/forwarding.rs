@@ -260,8 +260,8 @@ async fn wait_for_stall<F: Future<Output = u64>>(applied: impl Fn() -> F) {
 
 /// The group's applied index, from the local replica or else from node `asked`; 0 if unknown.
 async fn progress(to: &Destination, links: &Links, asked: u64) -> u64 {
-    if let Destination::Local(group) = to {
-        return group.replica.applied_index.load(Ordering::SeqCst);
+    if let Destination::Local(endpoint) = to {
+        return endpoint.group.replica.applied_index.load(Ordering::SeqCst);
     }
     let Some(leader) = to.other_members().into_iter().find(|it| it.node == asked) else {
         return 0;

@@ -2,6 +2,7 @@
 
 mod forwarding;
 mod host_entries;
+mod open_entries;
 mod proposer;
 mod puts;
 mod rounds;
@@ -13,4 +14,4 @@ pub(crate) use forwarding::{ADDRESS_BYTES, Outcome, unless_replaced};
 pub(crate) use proposer::Proposer;
 pub(crate) use routes::Routes;
 pub(crate) use sources::Writer;
-pub(crate) use submission::{Groups, Submission};
+pub(crate) use submission::{Destinations, Submission};

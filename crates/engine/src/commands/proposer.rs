@@ -15,10 +15,11 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::commands::forwarding::{Forward, Outcome};
+use crate::commands::open_entries::OpenEntries;
 use crate::commands::sources::Source;
 use crate::entries::{Calls, ClosedInFlight, Pacer, PendingRefusals, Proposal};
 use crate::error::EngineError;
-use crate::groups::{CommandQueue, Destination, Group, Intake, wake_group};
+use crate::groups::{CommandQueue, Destination, Endpoint, Group, Intake, wake_group};
 use crate::host::{Event, EventQueue, PendingReplies, Reason};
 use crate::limits::REQUEST_WAIT;
 use crate::network::Links;
@@ -51,7 +52,9 @@ pub(crate) struct Proposer {
     pub(super) injected_bugs: InjectedBugs,
     pub(super) pacer: Mutex<Pacer<Source>>,
     listed: Mutex<Vec<Destination>>,
-    /// The groups that propose nothing, and until when.
+    /// The groups that want a snapshot.
+    snapshots: Mutex<Vec<Arc<Group>>>,
+    /// The shards that propose nothing, and until when.
     holds: Mutex<BTreeMap<u32, Instant>>,
     work: Notify,
     stopped: AtomicBool,
@@ -77,6 +80,7 @@ impl Proposer {
             injected_bugs,
             pacer: Mutex::new(Pacer::new()),
             listed: Mutex::default(),
+            snapshots: Mutex::default(),
             holds: Mutex::default(),
             work: Notify::new(),
             stopped: AtomicBool::new(false),
@@ -115,12 +119,21 @@ impl Proposer {
     /// Schedules a snapshot of the group.
     pub(crate) fn request_snapshot(&self, group: &Arc<Group>) {
         if !group.snapshot_wanted.swap(true, Ordering::SeqCst) {
-            self.list(&Destination::Local(group.clone()));
+            self.snapshots.lock().push(group.clone());
             self.notify();
         }
     }
 
-    /// Keeps the groups' new entries queued for a while. A zero duration ends that.
+    /// Schedules whatever has waited for the group's openraft instance to start.
+    pub(crate) fn group_started(&self, group: &Arc<Group>) {
+        self.snapshots.lock().push(group.clone());
+        for endpoint in group.endpoints() {
+            self.list(&Destination::Local(endpoint));
+        }
+        self.notify();
+    }
+
+    /// Keeps the shards' new entries queued for a while. A zero duration ends that.
     pub(crate) fn hold(&self, groups: &[u32], duration: Duration) {
         let now = Instant::now();
         let mut holds = self.holds.lock();
@@ -143,12 +156,19 @@ impl Proposer {
     /// Processes scheduled groups until stopped.
     pub(crate) async fn run(self: Arc<Self>) {
         let (mut listed, mut held) = (Vec::new(), Vec::new());
+        let mut entries = OpenEntries::default();
         while !self.stopped.load(Ordering::SeqCst) {
             let poll_at = (!held.is_empty()).then(|| Instant::now() + DISK_POLL_INTERVAL);
-            match self.release_round().into_iter().chain(poll_at).min() {
+            let deadlines = [
+                self.release_round(&mut entries),
+                entries.deadline(),
+                poll_at,
+            ];
+            match deadlines.into_iter().flatten().min() {
                 Some(at) => drop(timeout_at(at, self.work.notified()).await),
                 None => self.work.notified().await,
             }
+            self.trigger_snapshots().await;
             std::mem::swap(&mut listed, &mut *self.listed.lock());
             listed.append(&mut held);
             for to in listed.drain(..) {
@@ -158,8 +178,8 @@ impl Proposer {
                 }
                 to.queue().listed.store(false, Ordering::SeqCst);
                 match &to {
-                    Destination::Local(group) if !group.is_bypassed() => {
-                        self.propose(group, &to).await
+                    Destination::Local(endpoint) if !endpoint.is_bypassed() => {
+                        self.propose(endpoint, &to, &mut entries).await;
                     }
                     _ => {
                         while let Some(proposal) = self.next_to_send(&to) {
@@ -169,39 +189,52 @@ impl Proposer {
                     }
                 }
             }
+            entries.propose_complete().await;
         }
         // Waiting writers would keep their groups alive.
         *self.pacer.lock() = Pacer::new();
     }
 
-    async fn propose(self: &Arc<Self>, group: &Arc<Group>, to: &Destination) {
+    async fn trigger_snapshots(&self) {
+        let groups = std::mem::take(&mut *self.snapshots.lock());
+        for group in groups {
+            if let Some(raft) = group.raft()
+                && group.snapshot_wanted.swap(false, Ordering::SeqCst)
+                && raft.trigger().snapshot().await.is_err()
+            {
+                tracing::debug!(group = group.id, "no snapshot: the group has stopped");
+            }
+        }
+    }
+
+    async fn propose(
+        self: &Arc<Self>,
+        endpoint: &Arc<Endpoint>,
+        to: &Destination,
+        entries: &mut OpenEntries,
+    ) {
+        let (group, replica) = (&endpoint.group, &endpoint.group.replica);
         // Commands stay queued until openraft starts; opening reschedules the group.
         let Some(raft) = group.raft() else { return };
-        let replica = &group.replica;
-        if group.snapshot_wanted.swap(false, Ordering::SeqCst)
-            && raft.trigger().snapshot().await.is_err()
-        {
-            tracing::debug!(group = group.id, "no snapshot: the group has stopped");
-        }
         if replica.quiescence.needs_confirmation() && !replica.should_forward() {
-            let (proposer, group) = (self.clone(), group.clone());
+            let (proposer, endpoint) = (self.clone(), endpoint.clone());
             spawn(async move {
-                wake_group(&group).await;
-                proposer.list(&Destination::Local(group));
+                wake_group(&endpoint.group).await;
+                proposer.list(&Destination::Local(endpoint));
                 proposer.notify();
             });
             return;
         }
         // Taken first, so that an entry that the host wrote after it stopped puts follows them all.
-        let written = std::mem::take(&mut *group.written.lock());
-        self.propose_puts(group, raft).await;
-        self.propose_host_entries(group, raft, written).await;
+        let written = std::mem::take(&mut *endpoint.written.lock());
+        self.propose_puts(endpoint, entries).await;
+        self.propose_host_entries(endpoint, entries, written).await;
         loop {
             let should_forward = replica.should_forward();
             let next = if should_forward {
                 self.next_to_send(to)
             } else {
-                group.queue.next()
+                endpoint.queue.next()
             };
             let Some(proposal) = next else { break };
             replica.quiescence.touch();
@@ -209,8 +242,8 @@ impl Proposer {
                 self.forward(to, proposal);
                 continue;
             }
-            if replica.shard.is_some() {
-                self.execute_locally(group, to, proposal);
+            if endpoint.shard.is_some() {
+                self.execute_locally(endpoint, to, proposal);
                 continue;
             }
             self.counters
@@ -321,9 +354,14 @@ impl Proposer {
     }
 
     /// Has local commands executed on this node. The host replies to the callers of its own.
-    fn execute_locally(self: &Arc<Self>, group: &Arc<Group>, to: &Destination, proposal: Proposal) {
+    fn execute_locally(
+        self: &Arc<Self>,
+        endpoint: &Arc<Endpoint>,
+        to: &Destination,
+        proposal: Proposal,
+    ) {
         let (stored, mut guard) = self.guard(to, proposal);
-        let outcome = self.request_execution(group, stored.freeze(), false);
+        let outcome = self.request_execution(endpoint, stored.freeze(), false);
         spawn(async move {
             // No outcome means the group closed. Dropping the guard refuses the commands.
             if let Ok(outcome) = outcome.await {
@@ -398,10 +436,11 @@ impl Proposer {
 /// Backpressure: followers can commit faster than the leader writes, and its unwritten entries
 /// would pile up in memory.
 fn waits_for_disk(to: &Destination) -> bool {
-    let Destination::Local(group) = to else {
+    let Destination::Local(endpoint) = to else {
         return false;
     };
-    group.replica.lease.leading_term().is_some() && group.replica.log.is_backlogged()
+    let replica = &endpoint.group.replica;
+    replica.lease.leading_term().is_some() && replica.log.is_backlogged()
 }
 
 /// Tracks a proposed entry until it is applied or refused. If the group stops first, dropping the

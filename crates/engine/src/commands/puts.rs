@@ -6,20 +6,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use openraft::raft::ClientWriteResult;
+
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::commands::forwarding::Outcome;
+use crate::commands::open_entries::{OpenEntries, Part};
 use crate::commands::proposer::Proposer;
 use crate::commands::sources::Writer;
 use crate::entries::{
     Arrival, Outlet, PacedEntry, PutSummary, Round, STORED_HEADER_BYTES, encode_answers,
     encode_puts,
 };
-use crate::groups::{Destination, Group, Puts};
+use crate::groups::{Destination, Endpoint, Puts};
 use crate::host::Event;
-use crate::raft::{Applied, Callback, Commands, Raft, TypeConfig};
+
 use crate::shards::EntryResult;
 use crate::world::{PutGuard, spawn};
 
@@ -27,17 +28,22 @@ use crate::world::{PutGuard, spawn};
 const LOST_ROUND_EVERY_MS: u64 = 13;
 const LOST_ROUND_DELAY: Duration = Duration::from_millis(30);
 
-/// Carries out the sequencer's decisions for one group.
-struct GroupOutlet<'a> {
+/// Carries out the sequencer's decisions for one shard.
+struct ShardOutlet<'a> {
     proposer: &'a Proposer,
-    group: &'a Group,
+    endpoint: &'a Endpoint,
 }
 
-impl Outlet for GroupOutlet<'_> {
+impl Outlet for ShardOutlet<'_> {
     /// The host handles transfers. Its event queue must stay bounded while it is blocked.
     fn accepts_puts(&self, arrival: &Arrival) -> bool {
-        let replica = &self.group.replica;
-        let Some(info) = replica.shard.as_ref().map(|shard| shard.info()) else {
+        let replica = &self.endpoint.group.replica;
+        let Some(info) = self
+            .endpoint
+            .shard
+            .as_ref()
+            .map(|shard| shard.native.info())
+        else {
             return false;
         };
         let owned = info.start..info.end;
@@ -48,8 +54,8 @@ impl Outlet for GroupOutlet<'_> {
     }
 
     fn run(&self, arrival: Arrival, follows: u64) {
-        self.group.replica.events.push(Event::Run {
-            group: self.group.id,
+        self.endpoint.group.replica.events.push(Event::Run {
+            group: self.endpoint.id,
             ticket: arrival.ticket,
             results: arrival.results,
             follows,
@@ -67,48 +73,52 @@ impl Proposer {
     /// results.
     pub(crate) fn request_execution(
         &self,
-        group: &Arc<Group>,
+        endpoint: &Arc<Endpoint>,
         stored: Bytes,
         results: bool,
     ) -> oneshot::Receiver<Outcome> {
-        let (ticket, outcome) = self.runs.open(group.id);
+        let (ticket, outcome) = self.runs.open(endpoint.id);
         let arrival = Arrival::new(ticket, stored, results);
-        let outlet = GroupOutlet {
+        let outlet = ShardOutlet {
             proposer: self,
-            group,
+            endpoint,
         };
-        let mut puts = group.puts.lock();
+        let mut puts = endpoint.puts.lock();
         puts.sequencer.admit(arrival, &outlet);
-        self.schedule_queued(group, &puts);
+        self.schedule_queued(endpoint, &puts);
         outcome
     }
 
-    fn schedule_queued(&self, group: &Arc<Group>, puts: &Puts) {
+    fn schedule_queued(&self, endpoint: &Arc<Endpoint>, puts: &Puts) {
         if puts.sequencer.queued() > 0 {
-            self.list(&Destination::Local(group.clone()));
+            self.list(&Destination::Local(endpoint.clone()));
             self.notify();
         }
     }
 
-    /// Proposes the group's rounds that are due.
-    pub(super) async fn propose_puts(self: &Arc<Self>, group: &Arc<Group>, raft: &Raft) {
-        let replica = &group.replica;
-        while let Some((round, paced)) = self.next_round(group) {
+    /// Proposes the shard's rounds that are due.
+    pub(super) async fn propose_puts(
+        self: &Arc<Self>,
+        endpoint: &Arc<Endpoint>,
+        entries: &mut OpenEntries,
+    ) {
+        let replica = &endpoint.group.replica;
+        while let Some((round, paced)) = self.next_round(endpoint) {
             replica.quiescence.touch();
             let offset_ms = self.test_clock_offset_ms.load(Ordering::Relaxed);
-            let now_ms = replica.stamper.time_with_offset_ms(offset_ms) as u64;
+            let now_ms = endpoint.stamper.time_with_offset_ms(offset_ms) as u64;
             let sources = round.arrivals.iter().map(|it| (it.session, &it.stored[..]));
             let encoded = encode_puts(replica.node, now_ms, sources);
             let mut proposed = ProposedRound {
                 proposer: self.clone(),
-                group: group.clone(),
+                endpoint: endpoint.clone(),
                 round,
                 paced,
                 summary: PutSummary::default(),
                 result: None,
             };
             let Ok((stored, summary)) = encoded else {
-                tracing::error!(group = group.id, "a round of puts cannot be encoded");
+                tracing::error!(group = endpoint.id, "a round of puts cannot be encoded");
                 continue;
             };
             if self.injected_bugs.loses_rounds && now_ms.is_multiple_of(LOST_ROUND_EVERY_MS) {
@@ -116,23 +126,28 @@ impl Proposer {
                 continue;
             }
             proposed.summary = summary;
-            (replica.counters.entries_proposed).fetch_add(1, Ordering::Relaxed);
-            let callback = Callback::new(move |result| proposed.settle(result));
-            let written = raft.client_write_ff(Commands(stored), Some(callback));
-            if written.await.is_err() {
-                tracing::debug!(group = group.id, "proposed to a group that has stopped");
-            }
+            let done = Box::new(move |result| proposed.settle(result));
+            entries
+                .add(
+                    endpoint,
+                    Part {
+                        stored,
+                        term: None,
+                        done,
+                    },
+                )
+                .await;
         }
     }
 
-    /// Takes the group's next puts, unless the batching rule holds them back.
-    fn next_round(&self, group: &Arc<Group>) -> Option<(Round, PacedEntry)> {
-        let sequencer = &mut group.puts.lock().sequencer;
-        let is_due = group.are_puts_due.swap(false, Ordering::Relaxed) || sequencer.is_urgent();
+    /// Takes the shard's next puts, unless the batching rule holds them back.
+    fn next_round(&self, endpoint: &Arc<Endpoint>) -> Option<(Round, PacedEntry)> {
+        let sequencer = &mut endpoint.puts.lock().sequencer;
+        let is_due = endpoint.are_puts_due.swap(false, Ordering::Relaxed) || sequencer.is_urgent();
         let queued = Some(sequencer.queued()).filter(|it| *it > 0)?;
         let round =
-            (is_due || self.admits(group, Writer::Puts, queued)).then(|| sequencer.take())??;
-        let paced = self.begin_entry(group, Writer::Puts, round.puts);
+            (is_due || self.admits(endpoint, Writer::Puts, queued)).then(|| sequencer.take())??;
+        let paced = self.begin_entry(endpoint, Writer::Puts, round.puts);
         Some((round, paced))
     }
 }
@@ -141,7 +156,7 @@ impl Proposer {
 /// applied.
 struct ProposedRound {
     proposer: Arc<Proposer>,
-    group: Arc<Group>,
+    endpoint: Arc<Endpoint>,
     round: Round,
     paced: PacedEntry,
     summary: PutSummary,
@@ -149,15 +164,13 @@ struct ProposedRound {
 }
 
 impl ProposedRound {
-    fn settle(mut self, result: ClientWriteResult<TypeConfig>) {
-        if let Ok(Applied::Native(result)) = result.map(|response| response.data) {
-            self.result = Some(result);
-        }
+    fn settle(mut self, result: Option<EntryResult>) {
+        self.result = result;
     }
 
     /// Makes the host drop its cached values before it serves another read. Must precede replies.
     fn report(&mut self, index: u64) {
-        let replica = &self.group.replica;
+        let replica = &self.endpoint.group.replica;
         if self
             .proposer
             .injected_bugs
@@ -166,7 +179,7 @@ impl ProposedRound {
             replica.lease.announce_commit(index);
         }
         replica.events.push(Event::PutsApplied {
-            group: replica.id,
+            group: self.endpoint.id,
             index,
             summary: std::mem::take(&mut self.summary),
         });
@@ -175,9 +188,9 @@ impl ProposedRound {
 
 impl Drop for ProposedRound {
     fn drop(&mut self) {
-        let (group, result) = (self.group.clone(), self.result.take());
-        self.proposer.end_entry(&group, self.paced);
-        let puts = &mut *group.puts.lock();
+        let (endpoint, result) = (self.endpoint.clone(), self.result.take());
+        self.proposer.end_entry(&endpoint, self.paced);
+        let puts = &mut *endpoint.puts.lock();
         if let Some(result) = &result {
             self.report(result.index);
             puts.reported = result.index;
@@ -195,11 +208,11 @@ impl Drop for ProposedRound {
             };
             proposer.runs.give(arrival.ticket, outcome);
         }
-        let outlet = GroupOutlet {
+        let outlet = ShardOutlet {
             proposer,
-            group: &group,
+            endpoint: &endpoint,
         };
         puts.sequencer.end(round, effects.is_some(), &outlet);
-        proposer.schedule_queued(&group, puts);
+        proposer.schedule_queued(&endpoint, puts);
     }
 }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::commands::open_entries::OpenEntries;
 use crate::commands::proposer::Proposer;
 use crate::commands::sources::{Source, Writer};
 use crate::entries::{PacedEntry, Pacer};
-use crate::groups::{Destination, Group};
+use crate::groups::{Destination, Endpoint};
 use crate::host::Event;
 use crate::world::busy_time;
 
@@ -19,43 +20,43 @@ const FULL_COMMANDS: usize = 256;
 
 impl Proposer {
     /// Whether a writer may propose its queued `writes` now. If not, it is told when it must.
-    pub(crate) fn admits(&self, group: &Arc<Group>, writer: Writer, writes: usize) -> bool {
+    pub(crate) fn admits(&self, endpoint: &Arc<Endpoint>, writer: Writer, writes: usize) -> bool {
         if writer == Writer::Host && writes >= FULL_COMMANDS {
             return true;
         }
-        let source = Source(group.clone(), writer);
-        self.pace(|pacer, now| pacer.admits(now, source, *group.pace.lock(), writes))
+        let source = Source(endpoint.clone(), writer);
+        self.pace(|pacer, now| pacer.admits(now, source, *endpoint.pace.lock(), writes))
     }
 
     /// See [`Pacer::is_worth_overlapping`].
     pub(crate) fn is_worth_overlapping(
         &self,
-        group: &Group,
+        endpoint: &Endpoint,
         writes: usize,
         execution: Duration,
     ) -> bool {
-        (self.pacer.lock()).is_worth_overlapping(*group.pace.lock(), writes, execution)
+        (self.pacer.lock()).is_worth_overlapping(*endpoint.pace.lock(), writes, execution)
     }
 
     /// Counts an entry that is about to be proposed.
     pub(crate) fn begin_entry(
         &self,
-        group: &Arc<Group>,
+        endpoint: &Arc<Endpoint>,
         writer: Writer,
         writes: usize,
     ) -> PacedEntry {
-        let (source, mut pacer) = (Source(group.clone(), writer), self.pacer.lock());
+        let (source, mut pacer) = (Source(endpoint.clone(), writer), self.pacer.lock());
         pacer.proposed(
             Instant::now(),
-            (&source, &mut group.pace.lock()),
+            (&source, &mut endpoint.pace.lock()),
             writes,
             busy_time,
         )
     }
 
     /// Ends an entry. Must precede its replies, so that the next round can wait for their callers.
-    pub(super) fn end_entry(&self, group: &Group, entry: PacedEntry) {
-        self.pace(|pacer, now| pacer.ended(now, &mut group.pace.lock(), entry));
+    pub(super) fn end_entry(&self, endpoint: &Endpoint, entry: PacedEntry) {
+        self.pace(|pacer, now| pacer.ended(now, &mut endpoint.pace.lock(), entry));
     }
 
     /// Wakes the task if its timer is now too late. The task releases a round only after the events
@@ -73,20 +74,24 @@ impl Proposer {
     }
 
     /// Releases the waiting writers if their round is due. Returns when to call it again.
-    pub(super) fn release_round(&self) -> Option<Instant> {
+    pub(super) fn release_round(&self, entries: &mut OpenEntries) -> Option<Instant> {
         let mut pacer = self.pacer.lock();
         pacer.deadline()?;
         let (due, deadline) = (pacer.take_due(Instant::now()), pacer.deadline());
         drop(pacer);
-        for Source(group, writer) in due {
+        for Source(endpoint, writer) in due {
             match writer {
-                Writer::Host => group
-                    .replica
-                    .events
-                    .push(Event::RoundDue { group: group.id }),
+                Writer::Host => {
+                    entries.await_host(&endpoint);
+                    endpoint
+                        .group
+                        .replica
+                        .events
+                        .push(Event::RoundDue { group: endpoint.id });
+                }
                 Writer::Puts => {
-                    group.are_puts_due.store(true, Ordering::Relaxed);
-                    self.list(&Destination::Local(group));
+                    endpoint.are_puts_due.store(true, Ordering::Relaxed);
+                    self.list(&Destination::Local(endpoint));
                     self.notify();
                 }
             }

@@ -3,7 +3,7 @@
 use std::cmp;
 use std::sync::Arc;
 
-use crate::groups::Group;
+use crate::groups::Endpoint;
 
 /// Who encodes a shard's entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,7 +13,7 @@ pub(crate) enum Writer {
 }
 
 /// A shard's puts, or its host's batches.
-pub(super) struct Source(pub(super) Arc<Group>, pub(super) Writer);
+pub(super) struct Source(pub(super) Arc<Endpoint>, pub(super) Writer);
 
 impl Ord for Source {
     fn cmp(&self, other: &Self) -> cmp::Ordering {

@@ -15,8 +15,8 @@ use crate::groups::{Destination, Intake};
 use crate::host::Reason;
 use crate::statistics::Counters;
 
-/// Command destinations by group id.
-pub(crate) type Groups = FxHashMap<u32, Destination>;
+/// Command destinations by the id of their shard or group.
+pub(crate) type Destinations = FxHashMap<u32, Destination>;
 
 /// Marks a record whose group is unknown.
 const NOWHERE: u32 = u32::MAX;
@@ -49,7 +49,7 @@ impl Scratch {
         self.positions.clear();
     }
 
-    fn position(&mut self, id: u32, groups: &Groups) -> u32 {
+    fn position(&mut self, id: u32, groups: &Destinations) -> u32 {
         if let Some(position) = self.positions.get(&id) {
             return *position;
         }
@@ -96,7 +96,7 @@ impl Submission {
         &self,
         frame: &[u8],
         acknowledged: u64,
-        groups: &Groups,
+        groups: &Destinations,
         routes: &Routes,
     ) -> Result<(), EngineError> {
         let mut scratch = self.scratch.lock();
@@ -215,7 +215,7 @@ fn find(
     scratch: &mut Scratch,
     frame: &[u8],
     acknowledged: u64,
-    groups: &Groups,
+    groups: &Destinations,
     keyspaces: &Keyspaces,
 ) -> Result<(), EngineError> {
     let mut last = None;

@@ -58,6 +58,8 @@ pub(crate) mod event_type {
     pub(crate) const PUTS_APPLIED: u32 = 28;
     pub(crate) const PUT_ANSWERS: u32 = 29;
     pub(crate) const ROUND_DUE: u32 = 30;
+    pub(crate) const SHARD_ADDED: u32 = 31;
+    pub(crate) const SHARD_REMOVED: u32 = 32;
 }
 
 /// A command's destination.

@@ -7,6 +7,7 @@ mod order;
 mod pacing;
 mod puts;
 mod sequencer;
+mod shard_entries;
 mod stamping;
 
 pub(crate) use batching::{Origin, Pending, Proposal, Session};
@@ -20,4 +21,5 @@ pub(crate) use order::{
 pub(crate) use pacing::{Pace, PacedEntry, Pacer};
 pub(crate) use puts::{PutSummary, encode_answers, encode_puts};
 pub(crate) use sequencer::{Arrival, Outlet, Round, Sequencer};
+pub(crate) use shard_entries::{EntryLayout, ShardEntry, encode_addition, encode_removal};
 pub(crate) use stamping::Stamper;

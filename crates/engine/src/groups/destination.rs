@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::groups::group::Group;
+use crate::groups::endpoint::Endpoint;
 use crate::groups::queue::CommandQueue;
 use crate::groups::remote_group::RemoteGroup;
 use crate::network::Member;
 
-/// The group to which local commands are routed.
+/// The shard or group to which local commands are routed.
 #[derive(Clone)]
 pub(crate) enum Destination {
     /// The group has a replica on this node.
-    Local(Arc<Group>),
+    Local(Arc<Endpoint>),
     /// All its members are on other nodes.
     Remote(Arc<RemoteGroup>),
 }
@@ -20,7 +20,7 @@ pub(crate) enum Destination {
 impl Destination {
     pub(crate) fn queue(&self) -> &CommandQueue {
         match self {
-            Destination::Local(group) => &group.queue,
+            Destination::Local(endpoint) => &endpoint.queue,
             Destination::Remote(group) => &group.queue,
         }
     }
@@ -28,8 +28,8 @@ impl Destination {
     /// The last known leader, or 0.
     pub(crate) fn leader(&self) -> u64 {
         match self {
-            Destination::Local(group) if group.raft().is_some() => {
-                group.replica.leadership.leader()
+            Destination::Local(it) if it.group.raft().is_some() => {
+                it.group.replica.leadership.leader()
             }
             _ => self.queue().leader_hint.load(Ordering::Relaxed),
         }
@@ -48,13 +48,13 @@ impl Destination {
     /// The members on other nodes.
     pub(crate) fn other_members(&self) -> Vec<Member> {
         match self {
-            Destination::Local(group) if group.raft().is_none() => {
-                group.replica.other_members_stored()
+            Destination::Local(it) if it.group.raft().is_none() => {
+                it.group.replica.other_members_stored()
             }
-            Destination::Local(group) => {
-                let mut members = group.replica.other_members();
+            Destination::Local(it) => {
+                let mut members = it.group.replica.other_members();
                 let is_new = |leader: &Member| members.iter().all(|it| it.node != leader.node);
-                members.extend(group.replica.heard_leader().filter(is_new));
+                members.extend(it.group.replica.heard_leader().filter(is_new));
                 members
             }
             Destination::Remote(group) => group.members(),
@@ -64,23 +64,15 @@ impl Destination {
     /// Whether the leader must return results, because the local host does not apply the entries.
     pub(crate) fn needs_results(&self) -> bool {
         match self {
-            Destination::Local(group) => !group.replica.is_bound() || group.replica.shard.is_some(),
+            Destination::Local(it) => !it.group.replica.is_bound() || it.shard.is_some(),
             Destination::Remote(_) => true,
-        }
-    }
-
-    /// Interrupts all operations waiting on the group.
-    pub(crate) fn halt(&self) {
-        match self {
-            Destination::Local(group) => group.replica.halt(),
-            Destination::Remote(group) => group.halt(),
         }
     }
 
     /// Waits until a node outside `former` is the leader, or the group halts.
     pub(crate) async fn wait_for_new_leader(&self, former: &[u64]) {
         match self {
-            Destination::Local(group) => group.replica.wait_for_new_leader(former).await,
+            Destination::Local(it) => it.group.replica.wait_for_new_leader(former).await,
             Destination::Remote(group) => group.wait_until_halted().await,
         }
     }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::groups::group::Group;
+use crate::groups::endpoint::Endpoint;
 use crate::host::expiry_tick;
 use crate::limits::{LEASE_MARGIN_DIVISOR, READ_LEASE_LENGTH};
 use crate::network::lease_messages::{Grant, LeaseRequest, encode_requests, get_reply};
@@ -322,35 +322,40 @@ impl<Holder: LeaseHolder> Demand<Holder> {
 }
 
 /// A follower. Its lease ends with its replica.
-impl LeaseHolder for Weak<Group> {
+impl LeaseHolder for Weak<Endpoint> {
     const METHOD: u32 = method::READ_LEASES;
 
     fn leader(&self) -> Option<(Member, u64)> {
-        let replica = &self.upgrade()?.replica;
+        let endpoint = self.upgrade()?;
+        let (replica, shard) = (&endpoint.group.replica, endpoint.shard.as_ref()?);
         let (leader, term) = (replica.leadership.leader(), replica.leadership.term());
-        if replica.shard.as_ref()?.awaits_rebuild() || !replica.is_up_to_date() {
+        if !replica.is_intact(shard)
+            || !replica.is_up_to_date()
+            || !shard.native.read_lease.is_usable()
+        {
             return None;
         }
-        replica.read_lease().filter(|lease| lease.is_usable())?;
         let mut others = replica.other_members().into_iter();
         Some((others.find(|member| member.node == leader)?, term))
     }
 
     fn begin_request(&self) -> Option<LeaseTicket> {
-        self.upgrade()?.replica.read_lease()?.begin_request()
+        let endpoint = self.upgrade()?;
+        let leases = &endpoint.group.replica.shards.as_ref()?.leases;
+        leases.begin_request(endpoint.shard.as_ref()?)
     }
 
     fn granted(&self, _: &Arc<LeaseRenewer<Self>>, ticket: LeaseTicket, grant: HeldGrant) {
-        if let Some(group) = self.upgrade()
-            && let Some(lease) = group.replica.read_lease()
+        if let Some(endpoint) = self.upgrade()
+            && let (Some(shards), Some(shard)) = (&endpoint.group.replica.shards, &endpoint.shard)
         {
-            lease.granted(ticket, grant);
+            shards.leases.granted(shard, ticket, grant);
         }
     }
 
     fn release(&self, obstacle: LeaseObstacle) {
-        if let Some(group) = self.upgrade() {
-            group.replica.release_read_lease(obstacle);
+        if let Some(shard) = self.upgrade().and_then(|it| it.shard.clone()) {
+            shard.native.read_lease.release(obstacle);
         }
     }
 }

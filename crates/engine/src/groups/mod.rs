@@ -2,6 +2,7 @@
 
 mod client_holder;
 mod destination;
+mod endpoint;
 mod group;
 mod leader_liveness;
 mod lease_renewal;
@@ -13,7 +14,8 @@ mod timer;
 
 pub(crate) use client_holder::ClientHolder;
 pub(crate) use destination::Destination;
-pub(crate) use group::{Group, HostEntry};
+pub(crate) use endpoint::{Endpoint, HostEntry};
+pub(crate) use group::Group;
 pub(crate) use leader_liveness::LivenessTable;
 pub(crate) use lease_renewal::LeaseRenewer;
 pub(crate) use puts::Puts;

@@ -3,7 +3,7 @@
 use crate::entries::Sequencer;
 use crate::world::InjectedBugs;
 
-/// The senders and rounds of one group. Lock order: before the pacer, the replica's locks and the
+/// The senders and rounds of one shard. Lock order: before the pacer, the replica's locks and the
 /// event queue.
 #[derive(Debug)]
 pub(crate) struct Puts {

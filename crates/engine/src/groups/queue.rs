@@ -1,4 +1,4 @@
-//! The per-group queue of local commands.
+//! The queue of local commands for one shard or group.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};

@@ -56,7 +56,7 @@ impl DiskMonitor {
             groups
                 .iter()
                 .map(|it| &*it.replica)
-                .filter(|it| it.shard.is_some())
+                .filter(|it| it.shards.is_some())
         };
         let is_exhausted = memory.is_exhausted();
         if !std::mem::replace(&mut self.was_exhausted, is_exhausted) && is_exhausted {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::groups::{Group, wake_group};
 use crate::health::disk::DiskMonitor;
 use crate::health::repair::start_repairs;
-use crate::lifecycle::{Fitness, check_could_lead, voters_by_progress};
+use crate::lifecycle::{Fitness, ShardCoverage, Transferee, check_could_lead, voters_by_progress};
 use crate::limits::{HOST_STALL_MAX, LEADER_LAG_MAX, MEMBERSHIP_WAIT, TRANSFEREE_READY_WAIT};
 use crate::node::{DiskState, Shared};
 use crate::world::ReadLeaseGuard;
@@ -38,6 +38,7 @@ pub(crate) enum StepDownReason {
     EventLoopStalled,
     Unbound,
     Damaged,
+    UnservedShards,
     ApplyLag,
     SlowDisk,
     SlowQuorum,
@@ -50,6 +51,7 @@ impl StepDownReason {
             Self::EventLoopStalled => "the event loop is stalled",
             Self::Unbound => "the group's module is not loaded",
             Self::Damaged => "the replica cannot read its keys",
+            Self::UnservedShards => "another member can serve more of the group's shards",
             Self::ApplyLag => "apply lag is high",
             Self::SlowDisk => "the disk is slow",
             Self::SlowQuorum => "the node reaches the majority too slowly",
@@ -64,16 +66,22 @@ impl StepDownReason {
         }
     }
 
-    /// Whether a candidate with this fitness is an improvement.
-    fn accepts(self, transferee: Fitness) -> bool {
-        match transferee {
-            Fitness::Ready => true,
-            Fitness::DiskNoBetter => !matches!(self, Self::SlowDisk | Self::SlowQuorum),
-            Fitness::NetworkNoBetter => !matches!(self, Self::SlowQuorum),
-            Fitness::NotReady => {
-                matches!(self, Self::Closing | Self::EventLoopStalled | Self::Unbound)
+    /// Whether a candidate is an improvement.
+    fn accepts(self, transferee: Transferee) -> bool {
+        let serves_enough = match self {
+            Self::Closing | Self::EventLoopStalled => true,
+            Self::UnservedShards => transferee.shards == ShardCoverage::More,
+            _ => transferee.shards != ShardCoverage::Less,
+        };
+        serves_enough
+            && match transferee.fitness {
+                Fitness::Ready => true,
+                Fitness::DiskNoBetter => !matches!(self, Self::SlowDisk | Self::SlowQuorum),
+                Fitness::NetworkNoBetter => !matches!(self, Self::SlowQuorum),
+                Fitness::NotReady => {
+                    matches!(self, Self::Closing | Self::EventLoopStalled | Self::Unbound)
+                }
             }
-        }
     }
 }
 
@@ -111,6 +119,9 @@ pub(crate) async fn monitor_health(shared: Weak<Shared>) {
             let reason = match &group.replica {
                 replica if !replica.is_bound() => StepDownReason::Unbound,
                 replica if !replica.has_intact_state() => StepDownReason::Damaged,
+                replica if replica.served_shards().len() < replica.all_shards().len() => {
+                    StepDownReason::UnservedShards
+                }
                 _ => return None,
             };
             Some(offer(&shared, group, reason))
@@ -151,7 +162,7 @@ pub(crate) async fn monitor_health(shared: Weak<Shared>) {
 /// bounce an excessive load between nodes and use only one disk at a time.
 async fn offer_some(shared: &Shared) {
     let mut shards = shared.all();
-    shards.retain(|group| group.replica.shard.is_some());
+    shards.retain(|group| group.replica.shards.is_some());
     let count = shards.len().div_ceil(DISK_SLOW_OFFER_DIVISOR);
     shards.retain(|group| group.replica.leads_others());
     shards.sort_by_cached_key(|_| shared.options.world.random());
@@ -198,8 +209,8 @@ async fn step_down_group(
             .filter(|voter| has_slow_quorum || lease.heard_since(*voter, asked));
         for transferee in heard {
             match check_could_lead(shared, &group.replica, transferee).await {
-                Ok(Fitness::NotReady) if lease.now() < asked + TRANSFEREE_READY_WAIT => continue,
-                Ok(fitness) if reason.accepts(fitness) => {}
+                Ok(it) if it.is_worse() && lease.now() < asked + TRANSFEREE_READY_WAIT => continue,
+                Ok(it) if reason.accepts(it) => {}
                 _ => continue,
             }
             tracing::info!(

@@ -74,7 +74,8 @@ pub(crate) enum StreamRefusal {
     Lost = 7,
 }
 
-/// An event for the host. Node-wide events are encoded with group 0.
+/// An event for the host. Node-wide events are encoded with group 0. In an event about one shard,
+/// `group` is the shard's id, which is its group's unless that is shared.
 #[derive(Debug)]
 pub(crate) enum Event {
     Entry {
@@ -83,7 +84,7 @@ pub(crate) enum Event {
         term: u64,
         entry: Bytes,
     },
-    /// An entry without commands was applied.
+    /// An entry without commands was applied, or all parts of a shared group's entry were reported.
     EntrySkipped {
         group: u32,
         index: u64,
@@ -198,6 +199,17 @@ pub(crate) enum Event {
     MemberRemoved {
         group: u32,
     },
+    /// A shared group has this shard, since it opened or since an entry added it.
+    ShardAdded {
+        group: u32,
+        shard: u32,
+        descriptor: Bytes,
+    },
+    /// A shared group no longer has this shard.
+    ShardRemoved {
+        group: u32,
+        shard: u32,
+    },
     /// The group's later events are for the newly bound code. Earlier ones may predate a reopen.
     Bound {
         group: u32,
@@ -242,6 +254,7 @@ impl Event {
                 20 + failure.as_ref().map_or(0, |(_, text)| text.len())
             }
             Event::MemberWanted { descriptor, .. } => 16 + descriptor.len(),
+            Event::ShardAdded { descriptor, .. } => 24 + descriptor.len(),
             Event::ResultsWanted { entry, .. } => 28 + entry.len(),
             Event::Results { results, .. } => 16 + results.len(),
             Event::PutsApplied { summary, .. } => 32 + summary.keys.len(),
@@ -271,6 +284,8 @@ impl Event {
             | Event::SnapshotInstalled { group }
             | Event::StateLost { group }
             | Event::Bound { group }
+            | Event::ShardAdded { group, .. }
+            | Event::ShardRemoved { group, .. }
             | Event::ReadReady { group, .. }
             | Event::ResultsWanted { group, .. }
             | Event::SnapshotsFail { group, .. }
@@ -323,6 +338,8 @@ impl Event {
             Event::GroupStopped { .. } => event_type::GROUP_STOPPED,
             Event::StateLost { .. } => event_type::STATE_LOST,
             Event::Bound { .. } => event_type::BOUND,
+            Event::ShardAdded { .. } => event_type::SHARD_ADDED,
+            Event::ShardRemoved { .. } => event_type::SHARD_REMOVED,
             Event::Call { .. } => event_type::CALL,
             Event::PeerChanged { .. } => event_type::PEER_CHANGED,
             Event::StreamRefused { .. } => event_type::STREAM_REFUSED,
@@ -396,9 +413,9 @@ impl Event {
             Event::Run { .. }
             | Event::EntryApplied { .. }
             | Event::EntryFailed { .. }
-            | Event::PutsApplied { .. } => {
-                write_shard_event(self, &mut writer);
-            }
+            | Event::PutsApplied { .. }
+            | Event::ShardAdded { .. }
+            | Event::ShardRemoved { .. } => write_shard_event(self, &mut writer),
             Event::Call { .. } | Event::PeerChanged { .. } | Event::StreamRefused { .. } => {
                 write_peer_event(self, &mut writer);
             }
@@ -453,6 +470,13 @@ fn write_shard_event(event: &Event, writer: &mut EventWriter<'_>) {
             writer.word(result.encoded.len() as u32);
             writer.bytes(&result.encoded);
         }
+        Event::ShardAdded {
+            shard, descriptor, ..
+        } => {
+            writer.word(*shard);
+            write_sized(writer, descriptor);
+        }
+        Event::ShardRemoved { shard, .. } => writer.word(*shard),
         Event::EntryFailed {
             number, unknown, ..
         } => {

@@ -11,7 +11,7 @@ use crate::incoming::read_leases::{Holder, handle_lease_requests, handle_poll};
 use crate::incoming::value_reads::{read_records, read_values};
 use crate::lifecycle::{
     Readiness, create_requested, notify_if_removed, offer_snapshot, read_snapshot_piece, readiness,
-    report_log_status,
+    report_log_status, served_list,
 };
 use crate::network::{get_head, method};
 use crate::node::Shared;
@@ -45,19 +45,7 @@ pub(crate) async fn handle_call(
         }
         method::COULD_LEAD => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;
-            let answer = readiness(&shared, group);
-            let open = shared.find(group);
-            let is_behind = open.as_ref().is_some_and(|it| !it.replica.is_up_to_date());
-            if answer == Readiness::CouldLead && !is_behind && body.first() == Some(&1) {
-                tracing::warn!(
-                    node = from,
-                    group,
-                    "taking over leadership from a node whose event loop is stalled"
-                );
-            }
-            let disk = *shared.disk.lock() as u8;
-            let has_slow_quorum = open.is_some_and(|it| shared.has_slow_quorum(&it.replica));
-            Ok(vec![answer as u8, is_behind.into(), disk, has_slow_quorum.into()].into())
+            Ok(could_lead(&shared, from, group, body.first() == Some(&1)))
         }
         method::CHECK_MEMBERSHIP => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;
@@ -71,7 +59,8 @@ pub(crate) async fn handle_call(
         method::PROGRESS => {
             let group = body.try_get_u32_le().map_err(|_| malformed())?;
             let led = shared
-                .find(group)
+                .find_endpoint(group)
+                .map(|it| it.group.clone())
                 .filter(|it| it.replica.leadership.leader() == shared.identity.node);
             let applied = led.map_or(0, |it| it.replica.applied_index.load(Ordering::SeqCst));
             Ok(Bytes::copy_from_slice(&applied.to_le_bytes()))
@@ -91,6 +80,27 @@ pub(crate) async fn handle_call(
             .await
             .ok_or_else(malformed),
     }
+}
+
+/// Tells a leader how well this node could take over.
+fn could_lead(shared: &Shared, from: u64, group: u32, is_asker_stalled: bool) -> Bytes {
+    let answer = readiness(shared, group);
+    let open = shared.find(group);
+    let is_behind = open.as_ref().is_some_and(|it| !it.replica.is_up_to_date());
+    if answer == Readiness::CouldLead && !is_behind && is_asker_stalled {
+        tracing::warn!(
+            node = from,
+            group,
+            "taking over leadership from a node whose event loop is stalled"
+        );
+    }
+    let disk = *shared.disk.lock() as u8;
+    let served = open
+        .as_ref()
+        .map_or_else(Vec::new, |it| it.replica.served_shards());
+    let has_slow_quorum = open.is_some_and(|it| shared.has_slow_quorum(&it.replica));
+    let head = [answer as u8, is_behind.into(), disk, has_slow_quorum.into()];
+    head.into_iter().chain(served_list(&served)).collect()
 }
 
 /// Handles the calls of the read path. Returns `None` if the call is unknown or malformed.

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::commands::{ADDRESS_BYTES, Outcome, unless_replaced};
 use crate::entries::{Records, STORED_HEADER_BYTES, Stamper, batches, is_valid_entry, word};
 use crate::error::EngineError;
-use crate::groups::{Group, wake_group};
+use crate::groups::{Endpoint, wake_group};
 use crate::host::Event;
 use crate::node::Shared;
 use crate::raft::{Applied, Callback, Commands};
@@ -36,23 +36,24 @@ pub(crate) async fn handle_commands(
         return Err(EngineError::MalformedFrame("forwarded entry".into()));
     }
     let (id, results) = (word(&body, 0), word(&body, 4) == 1);
-    let group = shared.find(id);
+    let endpoint = shared.find_endpoint(id);
     if is_client(from) {
         authorize_client(
             from,
-            group.as_deref(),
+            endpoint.as_deref(),
             &body[STORED_HEADER_BYTES..],
             results,
         )?;
     }
-    let leading = group
+    let leading = endpoint
         .as_ref()
+        .map(|it| &it.group)
         .filter(|group| group.replica.lease.leading_term().is_some());
     let excluded = leading.and_then(|group| group.replica.removed_at(from));
-    let outcome = match (group, excluded) {
+    let outcome = match (endpoint, excluded) {
         // The sender missed its removal notice, or crashed while handling it.
         (Some(_), Some(membership)) if !results => Outcome::Excluded(membership),
-        (Some(group), _) => propose(&shared, &group, from, body, results).await,
+        (Some(endpoint), _) => propose(&shared, &endpoint, from, body, results).await,
         (None, _) => Outcome::NotLeader(0),
     };
     Ok(outcome.encode())
@@ -62,7 +63,7 @@ pub(crate) async fn handle_commands(
 /// Other groups, such as the fleet and the directory, log commands unchecked.
 fn authorize_client(
     client: u64,
-    group: Option<&Group>,
+    endpoint: Option<&Endpoint>,
     entry: &[u8],
     results: bool,
 ) -> Result<(), EngineError> {
@@ -70,11 +71,11 @@ fn authorize_client(
     let is_own = results
         && batches(entry).next().is_some()
         && batches(entry).all(|it| it.origin.node == client && it.origin.incarnation == 1);
-    let refusal = match group.map(|group| &group.replica.shard) {
+    let refusal = match endpoint.map(|it| &it.shard) {
         _ if !is_own => "a client may only send its own commands",
         Some(None) => "a client may only send commands to native shards",
         Some(Some(_)) if !has_valid_keys(entry) => "the key of a client's command is malformed",
-        Some(Some(shard)) if !has_valid_hashes(shard.keyspace(), entry) => {
+        Some(Some(shard)) if !has_valid_hashes(shard.native.keyspace(), entry) => {
             "the hash of a client's command does not match its key"
         }
         _ => return Ok(()),
@@ -110,12 +111,12 @@ fn has_valid_hashes(keyspace: &str, entry: &[u8]) -> bool {
 
 async fn propose(
     shared: &Arc<Shared>,
-    group: &Arc<Group>,
+    endpoint: &Arc<Endpoint>,
     from: u64,
     body: Bytes,
     results: bool,
 ) -> Outcome {
-    let replica = &group.replica;
+    let (group, replica) = (&endpoint.group, &endpoint.group.replica);
     let elsewhere = || match replica.leadership.leader() {
         leader if leader == replica.node => Outcome::NotLeader(0),
         leader => Outcome::NotLeader(leader),
@@ -129,9 +130,9 @@ async fn propose(
     // Keeps later entries from overtaking those waiting for the group to wake.
     let turn = group.turn.lock().await;
     wake_group(group).await;
-    if replica.shard.is_some() {
-        let stored = stamp(body, &replica.stamper);
-        let outcome = shared.proposer.request_execution(group, stored, results);
+    if endpoint.shard.is_some() {
+        let stored = stamp(body, &endpoint.stamper);
+        let outcome = shared.proposer.request_execution(endpoint, stored, results);
         drop(turn);
         // The sender gives up on a leader change. Do the same, or a stalled host would tie up RPC
         // slots.
@@ -141,7 +142,7 @@ async fn propose(
     let entry = body.slice(STORED_HEADER_BYTES..);
     let (sender, receiver) = oneshot::channel();
     let callback = Callback::new(move |result| drop(sender.send(result)));
-    let stored = stamp(body, &replica.stamper);
+    let stored = stamp(body, &endpoint.stamper);
     if raft
         .client_write_ff(Commands(stored), Some(callback))
         .await

@@ -25,24 +25,35 @@ pub(super) fn handle_lease_requests(
     let (number, requests) = decode_requests(body)?;
     let mut response = BytesMut::new();
     for request in requests {
-        let group = shared.find(request.group);
+        let found = shared.find_shard(request.group);
         if request.reads_per_second == 0 {
-            match (group, holder) {
-                (Some(it), Holder::Follower) => it.replica.read_grants.release(from, number),
-                (Some(it), Holder::Client) => it.replica.read_grants.release_client(from, number),
+            match (found, holder) {
+                (Some((it, shard)), Holder::Follower) => {
+                    it.replica.read_grants.release(shard.id, from, number)
+                }
+                (Some((it, shard)), Holder::Client) => it
+                    .replica
+                    .read_grants
+                    .release_client(shard.id, from, number),
                 (None, _) => {}
             }
             continue;
         }
-        let Some(group) = group else {
+        let Some((group, shard)) = found else {
             put_reply(&mut response, Err(LeaseObstacle::Pending));
             continue;
         };
         let reply = match holder {
-            Holder::Follower => group.replica.grant_read_lease(from, number, &request),
+            Holder::Follower => group
+                .replica
+                .grant_read_lease(&shard, from, number, &request),
             Holder::Client => (shared.granted_leases.mark())
                 .map_err(|_| LeaseObstacle::Pending)
-                .and_then(|()| group.replica.grant_client_lease(from, number, &request)),
+                .and_then(|()| {
+                    group
+                        .replica
+                        .grant_client_lease(&shard, from, number, &request)
+                }),
         };
         put_reply(&mut response, reply);
         // Read leases need the leader's own lease, which a quiescent group gives up.
@@ -59,8 +70,8 @@ pub(super) fn handle_lease_requests(
 /// Answers once there are writes to report. Returns `None` if the call is malformed.
 pub(super) async fn handle_poll(shared: &Shared, from: u64, body: Bytes) -> Option<Bytes> {
     let poll = Poll::decode(body)?;
-    let invalidation = match shared.find(poll.group) {
-        Some(group) => group.replica.read_grants.poll(from, poll).await,
+    let invalidation = match shared.find_shard(poll.group) {
+        Some((group, _)) => group.replica.read_grants.poll(from, poll).await,
         None => None,
     };
     Some(encode_invalidation(invalidation))

@@ -80,7 +80,8 @@ async fn append(
         return failed("this member's apply backlog is full");
     }
     let last = request.previous.map_or(0, |it| it.index) + request.entries.len() as u64;
-    let response = requests::append(raft, request, replica.shard.is_some()).await;
+    let response =
+        requests::append(raft, request, replica.shards.as_ref().map(|it| it.layout)).await;
     if bytes > 0 && matches!(response, Response::Append(AppendResponse::Success)) {
         replica.delay_ack(last, bytes, &shared.delayed_acks).await;
     }

@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft_kv_state::Record;
 
+use crate::groups::Endpoint;
 use crate::node::Shared;
-use crate::raft::Replica;
 
 /// Stands in place of a value's length.
 const DECLINED: u32 = u32::MAX;
@@ -52,8 +52,13 @@ pub(crate) fn read_values(shared: &Shared, request: &[u8]) -> Option<Bytes> {
 /// Like [`read_values`], for the cache of the client `from`. Declines shards on which it has no
 /// lease.
 pub(crate) fn read_records(shared: &Shared, from: u64, request: &[u8]) -> Option<Bytes> {
-    read_keys(shared, request, |replica, applied, record, response| {
-        let (tenure, index) = replica.read_grants.stamp_for(from, applied)?;
+    read_keys(shared, request, |endpoint, applied, record, response| {
+        let (tenure, index) =
+            endpoint
+                .group
+                .replica
+                .read_grants
+                .stamp_for(endpoint.id, from, applied)?;
         let value_bytes = record.map_or(0, |it| it.value.length());
         if value_bytes > CACHED_VALUE_BYTES_MAX {
             response.put_u32_le(TOO_LARGE);
@@ -64,7 +69,7 @@ pub(crate) fn read_records(shared: &Shared, from: u64, request: &[u8]) -> Option
         }
         let record_bytes = record.map_or(0, |_| RECORD_HEADER_BYTES + value_bytes);
         response.put_u32_le((ITEM_HEADER_BYTES + record_bytes) as u32);
-        response.put_u32_le(replica.id);
+        response.put_u32_le(endpoint.id);
         response.put_u64_le(tenure);
         response.put_u64_le(index);
         if let Some(record) = record {
@@ -109,7 +114,7 @@ pub(crate) fn stamp_records(
 fn read_keys(
     shared: &Shared,
     mut request: &[u8],
-    put: impl Fn(&Replica, u64, Option<&Record>, &mut Vec<u8>) -> Option<()>,
+    put: impl Fn(&Endpoint, u64, Option<&Record>, &mut Vec<u8>) -> Option<()>,
 ) -> Option<Bytes> {
     let mut response = Vec::with_capacity(256);
     let clock_offset_ms = shared.proposer.test_clock_offset_ms.load(Ordering::Relaxed);
@@ -120,10 +125,10 @@ fn read_keys(
         let group = request.try_get_u32_le().ok()?;
         let length = request.try_get_u32_le().ok()?;
         let key = request.split_off(..length as usize)?;
-        let answered = shared.find(group).and_then(|group| {
-            let (applied, record) = find(&group.replica, key, clock_offset_ms)?;
-            put(&group.replica, applied, record.as_ref(), &mut response)?;
-            group.replica.quiescence.touch();
+        let answered = shared.find_endpoint(group).and_then(|endpoint| {
+            let (applied, record) = find(&endpoint, key, clock_offset_ms)?;
+            put(&endpoint, applied, record.as_ref(), &mut response)?;
+            endpoint.group.replica.quiescence.touch();
             Some(())
         });
         if answered.is_none() {
@@ -134,13 +139,14 @@ fn read_keys(
 }
 
 /// A key's latest record and the applied index, unless the read has to be declined.
-fn find(replica: &Replica, key: &[u8], clock_offset_ms: u64) -> Option<(u64, Option<Record>)> {
+fn find(endpoint: &Endpoint, key: &[u8], clock_offset_ms: u64) -> Option<(u64, Option<Record>)> {
+    let (replica, shard) = (&endpoint.group.replica, &endpoint.shard.as_ref()?.native);
     // The host allows read leases only if it need not see each query.
-    replica.read_lease().filter(|lease| lease.is_usable())?;
+    shard.read_lease.is_usable().then_some(())?;
     let applied_before = replica.applied_index.load(Ordering::SeqCst);
-    let (index, record) = replica.shard.as_ref()?.try_find_owned(key)?;
+    let (index, record) = shard.try_find_owned(key)?;
     let applied = index.max(applied_before);
-    let now_ms = || replica.stamper.time_ms() as u64 + clock_offset_ms;
+    let now_ms = || endpoint.stamper.time_ms() as u64 + clock_offset_ms;
     // An expiry or an alarm takes effect only through an entry of the host.
     let is_due = |it: &Record| it.expires_ms != 0 && it.is_due(now_ms());
     let is_current = replica.lease.confirm_read(applied) && !record.as_ref().is_some_and(is_due);

@@ -150,7 +150,7 @@ pub(crate) async fn activate(
     }
     let leases_end = shared.granted_leases.end_of(group.id);
     let waits = (shared.options.world.injected_bugs()).has(ReadLeaseGuard::RestartWait);
-    if waits && replica.shard.is_some() && leases_end > Instant::now() {
+    if waits && replica.shards.is_some() && leases_end > Instant::now() {
         sleep_until(leases_end).await;
     }
     raft.trigger()

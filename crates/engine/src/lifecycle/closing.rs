@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -12,7 +13,8 @@ use crate::groups::Group;
 use crate::host::Reason;
 use crate::lifecycle::bootstrap::is_empty;
 use crate::node::Shared;
-use crate::raft::{MemberRecord, Removal, Vote, durable, last_log_id};
+use crate::raft::{MemberRecord, Removal, Vote, durable, last_log_id, shard_files};
+use crate::shards::descriptor::is_shared;
 use crate::world::ReadLeaseGuard;
 
 /// How long closing waits for in-flight commands.
@@ -36,7 +38,7 @@ async fn close_held(shared: &Arc<Shared>, id: u32) {
     let Some(ended) = shared.running.lock().remove(&id) else {
         return;
     };
-    group.queue.close();
+    group.endpoints().iter().for_each(|it| it.queue.close());
     // Commands forwarded by a failed replica may need that same replica to commit.
     let needs_reopen = group.replica.needs_reopen.load(Ordering::SeqCst);
     if shared.proposer.failure().is_none() && !needs_reopen {
@@ -53,9 +55,13 @@ async fn settle(shared: &Shared, group: &Group) {
     let silence = CLOSE_SILENCE.max(shared.election_timeout());
     loop {
         let since = lease.now();
-        if timeout(silence, group.queue.wait_until_settled())
-            .await
-            .is_ok()
+        let endpoints = group.endpoints();
+        if timeout(
+            silence,
+            join_all(endpoints.iter().map(|it| it.queue.wait_until_settled())),
+        )
+        .await
+        .is_ok()
         {
             return;
         }
@@ -76,7 +82,7 @@ pub(crate) async fn kill(shared: &Arc<Shared>, id: u32) {
     let Some(ended) = shared.running.lock().remove(&id) else {
         return;
     };
-    group.queue.close();
+    group.endpoints().iter().for_each(|it| it.queue.close());
     stop(shared, group, ended).await;
 }
 
@@ -86,16 +92,21 @@ pub(crate) async fn close_to_reopen(shared: &Arc<Shared>, id: u32) {
     let Some(ended) = shared.running.lock().remove(&id) else {
         return;
     };
-    shared
-        .proposer
-        .refuse_pending(&group.queue, Reason::NotLeader);
+    for endpoint in group.endpoints() {
+        shared
+            .proposer
+            .refuse_pending(&endpoint.queue, Reason::NotLeader);
+    }
     stop(shared, group, ended).await;
 }
 
 /// Stops a group and waits for its state machine to be dropped.
 pub(crate) async fn stop(shared: &Arc<Shared>, group: Arc<Group>, ended: oneshot::Receiver<()>) {
     group.replica.halt();
-    shared.renewer.withdraw(group.id);
+    group
+        .endpoints()
+        .iter()
+        .for_each(|it| shared.renewer.withdraw(it.id));
     if let Some(raft) = group.raft()
         && timeout(STOP_WAIT, raft.shutdown()).await.is_err()
     {
@@ -122,13 +133,11 @@ pub(crate) async fn stop(shared: &Arc<Shared>, group: Arc<Group>, ended: oneshot
     } else {
         Reason::Closed
     };
-    shared.proposer.refuse_pending(&group.queue, reason);
-    shared.forget(group.id);
-    if let Some(shard) = &group.replica.shard {
-        shard.close();
+    group.replica.all_shards().iter().for_each(|it| it.close());
+    for endpoint in group.endpoints() {
+        shared.remove_endpoint(&endpoint, reason);
     }
-    shared.results.end(group.id);
-    shared.proposer.runs.end(group.id);
+    shared.remove_group(group.id);
 }
 
 /// Closes a permanently removed group and deletes its data.
@@ -136,7 +145,7 @@ pub(crate) async fn remove(shared: Arc<Shared>, id: u32) -> Result<(), EngineErr
     let _held = shared.locks.hold(id).await;
     shared.check_open()?;
     close_held(&shared, id).await;
-    if shared.log(id).state().descriptor.is_none() {
+    if shared.stored_log(id).is_err() {
         return Ok(());
     }
     delete(&shared, id, Removal::Gone).await
@@ -158,6 +167,10 @@ pub(crate) async fn delete(
         .map_or_else(|| Vote::new(0, 0), |it| it.vote);
     let voted = vote.leader_id().term > 0;
     let promised = removal == Removal::Gone || voted || !is_empty(&log)?;
+    if state.descriptor.as_deref().is_some_and(is_shared) {
+        // The journal keeps the order, so no shard's files outlive their group.
+        shard_files(&shared.journal, id).for_each(|it| it.remove(Box::new(drop)));
+    }
     if shared.gone.contains(id) || !promised {
         // No tombstone is needed: the group cannot return, or the replica promised nothing.
         return durable(|done| log.remove(done)).await.map_err(failed);

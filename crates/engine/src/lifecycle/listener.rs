@@ -6,8 +6,9 @@ use std::sync::{Arc, Weak};
 use openraft::async_runtime::WatchReceiver;
 
 use crate::groups::{Group, Timer};
+use crate::host::{Event, Reason};
 use crate::node::Shared;
-use crate::raft::{LogId, ReplicaListener};
+use crate::raft::{LogId, ReplicaListener, ShardReplica};
 use crate::world::spawn;
 
 /// Relays a replica's notifications to the timer, the proposer and openraft.
@@ -27,6 +28,23 @@ impl GroupListener {
             timer: shared.timer.clone(),
             shared: Arc::downgrade(shared),
         }
+    }
+}
+
+/// Routes a shard's commands to the local replica. The host learns of a shared group's shards here.
+pub(super) fn insert_shard(shared: &Shared, group: &Arc<Group>, shard: &Arc<ShardReplica>) {
+    let is_listed = shard.id != group.id;
+    if is_listed {
+        // Its events from before a reopen are stale, like those of its group.
+        shared.events.forget(shard.id);
+    }
+    shared.insert_endpoint(group, Some(shard.clone()));
+    if is_listed {
+        shared.events.push(Event::ShardAdded {
+            group: group.id,
+            shard: shard.id,
+            descriptor: shard.descriptor.clone(),
+        });
     }
 }
 
@@ -50,8 +68,10 @@ impl ReplicaListener for GroupListener {
         };
         let wanted = |group: &Arc<Group>| {
             let is_paused = group.replica.snapshots.backoff.active_until().is_some();
-            let shard = group.replica.shard.as_ref().filter(|it| it.is_loaded())?;
-            (shard.wants_snapshot() && !is_paused).then(|| shard.bytes())
+            let shards = group.replica.all_shards().into_iter();
+            let wanting = shards
+                .filter(|it| it.native.is_loaded() && it.native.wants_snapshot() && !is_paused);
+            wanting.map(|it| it.native.bytes()).max()
         };
         let largest = shared.all().into_iter().max_by_key(wanted);
         if let Some(group) = largest.filter(|group| wanted(group).is_some()) {
@@ -68,8 +88,12 @@ impl ReplicaListener for GroupListener {
         let groups = shared.all();
         let tails = groups.iter().map(|it| (it, it.replica.snapshots.tail()));
         for group in shared.snapshot_scheduler.over_budget(tails.collect()) {
-            let (replica, shard) = (&group.replica, group.replica.shard.as_ref());
-            if replica.snapshots.allows_early(&replica.log, shard) {
+            let (replica, shards) = (&group.replica, group.replica.all_shards());
+            let shards: Vec<_> = shards.iter().map(|it| &it.native).collect();
+            if replica
+                .snapshots
+                .allows_early(replica.stored_bytes(), &shards)
+            {
                 shared.proposer.request_snapshot(group);
             }
         }
@@ -92,6 +116,24 @@ impl ReplicaListener for GroupListener {
         let raft = self.group.upgrade().and_then(|it| it.raft().cloned());
         if let Some(raft) = raft {
             spawn(async move { drop(raft.trigger().reset_backoff([node]).await) });
+        }
+    }
+
+    fn shard_added(&self, shard: &Arc<ShardReplica>) {
+        if let (Some(group), Some(shared)) = (self.group.upgrade(), self.shared.upgrade()) {
+            insert_shard(&shared, &group, shard);
+        }
+    }
+
+    fn shard_removed(&self, shard: u32) {
+        if let Some(shared) = self.shared.upgrade()
+            && let Some(endpoint) = shared.find_endpoint(shard)
+        {
+            shared.remove_endpoint(&endpoint, Reason::NoSuchGroup);
+            shared.events.push(Event::ShardRemoved {
+                group: self.id,
+                shard,
+            });
         }
     }
 

@@ -16,7 +16,7 @@ use crate::lifecycle::transfer::{TransferTarget, most_advanced, transfer_leader}
 use crate::limits::{MEMBERSHIP_WAIT, PROGRESS_INTERVAL};
 use crate::network::Member;
 use crate::node::Shared;
-use crate::raft::{Raft, Replica, TypeConfig};
+use crate::raft::{Damaged, Raft, Replica, TypeConfig};
 use crate::world::ReadLeaseGuard;
 
 /// A node's role in a group.
@@ -229,7 +229,7 @@ async fn replace_voters(
     }
     let majority = || wait_for_majority(replica, raft, &voters, shared.election_timeout());
     majority().await?;
-    if voters.len() < now.len() && replica.shard.is_some() {
+    if voters.len() < now.len() && replica.shards.is_some() {
         check_intact(replica).await?;
         majority().await?;
     }
@@ -246,7 +246,7 @@ async fn replace_voters(
 
 /// Verifies the leader's copy by reading its whole snapshot.
 async fn check_intact(replica: &Arc<Replica>) -> Result<(), EngineError> {
-    if replica.scrub().await? && replica.has_intact_state() {
+    if replica.scrub_all().await? && replica.damaged() != Some(Damaged::State) {
         return Ok(());
     }
     Err(EngineError::DataCorrupted(format!(

@@ -11,6 +11,7 @@ mod reads;
 mod recovery;
 mod remote_groups;
 mod removal;
+mod shared_groups;
 mod snapshot_repair;
 mod transfer;
 
@@ -26,8 +27,9 @@ pub(crate) use reads::read_index;
 pub(crate) use recovery::{log_end, recover};
 pub(crate) use remote_groups::set_remote_members;
 pub(crate) use removal::{notify_if_removed, process_removals, watch_silence};
+pub(crate) use shared_groups::{add_shard, remove_shard};
 pub(crate) use snapshot_repair::{offer_snapshot, read_snapshot_piece};
 pub(crate) use transfer::{
-    Fitness, Readiness, TransferTarget, check_could_lead, readiness, transfer_leader,
-    voters_by_progress,
+    Fitness, Readiness, ShardCoverage, TransferTarget, Transferee, check_could_lead, readiness,
+    served_list, transfer_leader, voters_by_progress,
 };

@@ -9,11 +9,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::error::{EngineError, damaged};
-use crate::groups::{Destination, Group};
-use crate::host::{Event, Lease, Reason};
+use crate::groups::Group;
+use crate::host::{Event, Lease};
 use crate::lifecycle::bootstrap::{OpenMode, activate, bootstrap, is_empty};
 use crate::lifecycle::closing::{close_to_reopen, stop};
-use crate::lifecycle::listener::GroupListener;
+use crate::lifecycle::listener::{GroupListener, insert_shard};
 use crate::lifecycle::log_status;
 use crate::lifecycle::removal::remove_if_orphaned;
 use crate::lifecycle::snapshot_repair::repair_snapshot;
@@ -24,6 +24,8 @@ use crate::raft::{
     LogStore, MemberRecord, Raft, RaftClientFactory, Removal, Replica, ReplicaParts, StateMachine,
     Vote, durable,
 };
+
+use crate::shards::descriptor::is_group;
 
 pub(super) fn check_group_number(group: u32) -> Result<(), EngineError> {
     if group == 0 || group > i32::MAX as u32 {
@@ -42,6 +44,11 @@ pub(crate) async fn create(
     opening: OpenMode,
 ) -> Result<u32, EngineError> {
     check_group_number(id)?;
+    if !is_group(&descriptor) {
+        return Err(EngineError::InvalidArgument(
+            "the descriptor begins with a reserved byte".into(),
+        ));
+    }
     let _held = shared.locks.hold(id).await;
     shared.check_open()?;
     let log = shared.log_for(id, &descriptor)?;
@@ -154,10 +161,7 @@ pub(crate) async fn open(
     if shared.find(id).is_some() {
         return Err(EngineError::AlreadyAdded(id));
     }
-    let log = shared.log(id);
-    if log.state().descriptor.is_none() {
-        return Err(EngineError::NoSuchGroup(id));
-    }
+    let log = shared.stored_log(id)?;
     open_held(&shared, id, log, opening).await
 }
 
@@ -165,10 +169,7 @@ pub(crate) async fn open(
 pub(crate) async fn bind(shared: Arc<Shared>, id: u32) -> Result<u32, EngineError> {
     let _held = shared.locks.hold(id).await;
     shared.check_open()?;
-    let log = shared.log(id);
-    if log.state().descriptor.is_none() {
-        return Err(EngineError::NoSuchGroup(id));
-    }
+    let log = shared.stored_log(id)?;
     if let Some(group) = shared.find(id) {
         if group.replica.bind() {
             return Ok(group.replica.lease.slot());
@@ -206,19 +207,13 @@ async fn open_held(
     let lease = Lease::take(shared.identity.node, shared.clock).ok_or_else(|| {
         EngineError::Overloaded(format!("{LEASE_SLOTS_MAX} groups are open in this process"))
     })?;
-    if let Some(remote) = shared.find_remote(id) {
-        // Commands now go through the local replica.
-        shared
-            .proposer
-            .refuse_pending(&remote.queue, Reason::NotLeader);
-        shared.forget(id);
-    }
     // The host starts from scratch, so events from before the reopen are stale.
     shared.events.forget(id);
     if opening.bound() {
         shared.events.push(Event::Bound { group: id });
     }
-    let replica = Arc::new(Replica::new(ReplicaParts {
+    let replica = Replica::new(ReplicaParts {
+        journal: shared.journal.clone(),
         id,
         node: shared.identity.node,
         bound: opening.bound(),
@@ -232,13 +227,17 @@ async fn open_held(
         snapshot_log_bytes_min: shared.options.snapshot_log_bytes_min,
         election_timeout: shared.election_timeout(),
         guarded_until,
-    }));
-    let flight = shared.proposer.flights.take(id);
-    let bugs = shared.options.world.injected_bugs();
-    let group = Arc::new(Group::new(replica, flight, bugs));
+    });
+    let group = Arc::new(Group::new(Arc::new(replica.map_err(damaged)?)));
     group.replica.listen(GroupListener::new(shared, &group));
     // From here on, host replies and engine shutdown can find the group.
-    shared.insert(Destination::Local(group.clone()))?;
+    shared.insert_group(&group)?;
+    if group.replica.shards.is_none() {
+        shared.insert_endpoint(&group, None);
+    }
+    for shard in group.replica.all_shards() {
+        insert_shard(shared, &group, &shard);
+    }
     shared.apply_timeout_override(&group.replica);
     match start(shared, &group, bootstrapped).await {
         Ok(ended) => {
@@ -267,8 +266,7 @@ async fn start(
             remove_if_orphaned(shared, group);
         }
         log_status::resolve_doubt(shared, group);
-        shared.proposer.list(&Destination::Local(group.clone()));
-        shared.proposer.notify();
+        shared.proposer.group_started(group);
         Ok(())
     };
     match led.await {

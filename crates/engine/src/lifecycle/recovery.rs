@@ -27,10 +27,7 @@ pub(crate) async fn recover(
 ) -> Result<u64, EngineError> {
     let _held = shared.locks.hold(id).await;
     shared.check_open()?;
-    let log = shared.log(id);
-    if log.state().descriptor.is_none() {
-        return Err(EngineError::NoSuchGroup(id));
-    }
+    let log = shared.stored_log(id)?;
     close_to_reopen(&shared, id).await;
     // A replica without state must not become the only voter.
     repair_snapshot(&shared, id, &log).await?;

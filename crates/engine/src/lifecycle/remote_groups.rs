@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use crate::entries::Stamper;
 use crate::error::EngineError;
-use crate::groups::{CommandQueue, Destination, RemoteGroup};
-use crate::host::Reason;
+use crate::groups::{CommandQueue, RemoteGroup};
+
 use crate::lifecycle::opening::check_group_number;
 use crate::network::Member;
 use crate::node::Shared;
@@ -18,28 +18,18 @@ pub(crate) async fn set_remote_members(
 ) -> Result<(), EngineError> {
     check_group_number(id)?;
     let _held = shared.locks.hold(id).await;
-    shared.check_open()?;
-    if shared.find(id).is_some() {
-        return Err(EngineError::AlreadyAdded(id));
-    }
     let others = members.iter().filter(|it| it.node != shared.identity.node);
     let others = others.cloned().collect();
-    if let Some(known) = shared.find_remote(id) {
-        if members.is_empty() {
-            shared
-                .proposer
-                .refuse_pending(&known.queue, Reason::NoSuchGroup);
-            shared.forget(id);
-        } else {
+    shared.update_remote(id, |known| match known {
+        _ if members.is_empty() => None,
+        Some(known) => {
             known.set_members(others);
+            Some(known)
         }
-        return Ok(());
-    }
-    if members.is_empty() {
-        return Ok(());
-    }
-    let stamper = Arc::new(Stamper::new(shared.options.world.clone()));
-    let queue = CommandQueue::new(id, stamper, shared.proposer.flights.take(id));
-    let group = RemoteGroup::new(queue, others);
-    shared.insert(Destination::Remote(Arc::new(group)))
+        None => {
+            let stamper = Arc::new(Stamper::new(shared.options.world.clone()));
+            let queue = CommandQueue::new(id, stamper, shared.proposer.flights.take(id));
+            Some(Arc::new(RemoteGroup::new(queue, others)))
+        }
+    })
 }

@@ -249,7 +249,7 @@ async fn read_or_scrub<T: Send + 'static>(
     if result.is_err()
         && let Some(open) = shared.find(group)
     {
-        spawn(async move { drop(open.replica.scrub().await) });
+        spawn(async move { drop(open.replica.scrub_all().await) });
     }
     Ok(result?)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::EngineError;
@@ -54,6 +54,55 @@ impl Fitness {
             (Self::Ready, true, true) => Self::NetworkNoBetter,
             _ => self,
         }
+    }
+}
+
+/// Which of a group's shards a transferee could serve, relative to this node. A shard that neither
+/// can serve is no obstacle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ShardCoverage {
+    /// It lacks the module or the state of a shard that this node serves.
+    Less,
+    Same,
+    More,
+}
+
+impl ShardCoverage {
+    /// `its` is a [`served_list`]. A member of 0.5.0 sends none.
+    fn of(mut its: &[u8], own: &[u32]) -> Self {
+        let Ok(count) = its.try_get_u32_le() else {
+            return Self::Same;
+        };
+        let served: BTreeSet<u32> = (0..count)
+            .map_while(|_| its.try_get_u32_le().ok())
+            .collect();
+        match own.iter().all(|it| served.contains(it)) {
+            false => Self::Less,
+            true if served.len() > own.len() => Self::More,
+            true => Self::Same,
+        }
+    }
+}
+
+/// The end of a `COULD_LEAD` response: the number of shards that a replica could serve, and their ids.
+pub(crate) fn served_list(shards: &[u32]) -> impl Iterator<Item = u8> {
+    let words = [shards.len() as u32]
+        .into_iter()
+        .chain(shards.iter().copied());
+    words.flat_map(u32::to_le_bytes)
+}
+
+/// A member that could lead.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Transferee {
+    pub(crate) fitness: Fitness,
+    pub(crate) shards: ShardCoverage,
+}
+
+impl Transferee {
+    /// Whether it would serve worse than this node, at least for now.
+    pub(crate) fn is_worse(self) -> bool {
+        self.fitness == Fitness::NotReady || self.shards == ShardCoverage::Less
     }
 }
 
@@ -162,7 +211,7 @@ async fn wait_until_matching(replica: &Replica, raft: &Raft, to: u64) -> Result<
 /// Waits briefly until a member could serve immediately as leader.
 async fn wait_until_ready(shared: &Shared, replica: &Replica, to: u64) -> Result<(), EngineError> {
     let end = Instant::now() + TRANSFEREE_READY_WAIT;
-    while check_could_lead(shared, replica, to).await? == Fitness::NotReady {
+    while check_could_lead(shared, replica, to).await?.is_worse() {
         if Instant::now() >= end {
             let what = format!(
                 "node {to} has not caught up with group {}, or its disk or network is slow",
@@ -181,7 +230,7 @@ pub(crate) async fn check_could_lead(
     shared: &Shared,
     replica: &Replica,
     to: u64,
-) -> Result<Fitness, EngineError> {
+) -> Result<Transferee, EngineError> {
     let others = replica.other_members();
     let Some(member) = others.into_iter().find(|member| member.node == to) else {
         return Err(not_leader(replica));
@@ -195,7 +244,14 @@ pub(crate) async fn check_could_lead(
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::CouldLead as u8)) => {
             let disk = DiskState::from_wire(answer.get(2).copied());
             let fitness = Fitness::of(answer.get(1) != Some(&1), disk, *shared.disk.lock());
-            Ok(fitness.with_latency(answer.get(3) == Some(&1), shared.has_slow_quorum(replica)))
+            Ok(Transferee {
+                fitness: fitness
+                    .with_latency(answer.get(3) == Some(&1), shared.has_slow_quorum(replica)),
+                shards: ShardCoverage::of(
+                    answer.get(4..).unwrap_or_default(),
+                    &replica.served_shards(),
+                ),
+            })
         }
         Ok(Ok(answer)) if answer.first() == Some(&(Readiness::EventLoopStalled as u8)) => {
             Err(EngineError::TimedOut(format!(
@@ -232,6 +288,18 @@ pub(crate) fn readiness(shared: &Shared, id: u32) -> Readiness {
 mod tests {
     use super::DiskState::{Busy, Healthy, Slow, Stalled};
     use super::Fitness::{self, DiskNoBetter, NetworkNoBetter, NotReady, Ready};
+    use super::{ShardCoverage, served_list};
+
+    #[test]
+    fn shards_matter_only_relative_to_the_leader() {
+        let coverage =
+            |its: &[u32]| ShardCoverage::of(&served_list(its).collect::<Vec<_>>(), &[7, 8]);
+        assert_eq!(coverage(&[7, 8]), ShardCoverage::Same);
+        assert_eq!(coverage(&[7, 8, 9]), ShardCoverage::More);
+        assert_eq!(coverage(&[8, 9, 10]), ShardCoverage::Less);
+        assert_eq!(coverage(&[]), ShardCoverage::Less);
+        assert_eq!(ShardCoverage::of(&[], &[7]), ShardCoverage::Same);
+    }
 
     #[test]
     fn slow_quorum_matters_only_relative_to_the_leader() {

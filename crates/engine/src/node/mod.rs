@@ -3,6 +3,7 @@
 mod disk_state;
 mod granted_leases;
 mod group_locks;
+mod group_table;
 mod identity;
 mod lost_nodes;
 mod options;
@@ -18,4 +19,4 @@ pub use removed_groups::ExistingGroups;
 pub(crate) use shared::Shared;
 pub use shared::Work;
 pub(crate) use snapshot_repairs::Download;
-pub(crate) use storage::{listen_to_journal, open_journal};
+pub(crate) use storage::{listen_to_journal, open_journal, stored_groups};

@@ -18,23 +18,23 @@ use tokio::time::Instant;
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
 
-use crate::commands::{Groups, Proposer, Routes, Submission};
+use crate::commands::{Proposer, Routes, Submission};
 use crate::entries::Session;
 use crate::error::EngineError;
-use crate::groups::{
-    ClientHolder, Destination, Group, LeaseRenewer, LivenessTable, Quiescer, RemoteGroup, Timer,
-};
+use crate::groups::{ClientHolder, Endpoint, Group, LeaseRenewer, LivenessTable, Quiescer, Timer};
 use crate::host::{EventQueue, LeaseClock, PendingCalls, PendingReplies};
 use crate::limits::{HOST_STALL_MAX, LEASE_MARGIN_DIVISOR};
 use crate::network::{AddressBook, Excluded, Links, Nodes, PeerLatency};
 use crate::node::DiskState;
 use crate::node::granted_leases::GrantedLeases;
 use crate::node::group_locks::GroupLocks;
+use crate::node::group_table::GroupTable;
 use crate::node::identity::NodeIdentity;
 use crate::node::lost_nodes::LostNodes;
 use crate::node::options::EngineOptions;
 use crate::node::removed_groups::RemovedGroups;
 use crate::node::snapshot_repairs::SnapshotRepairs;
+use crate::node::storage::stored_groups;
 use crate::raft::{Replica, SnapshotScheduler, durable};
 use crate::shards::Memory;
 use crate::statistics::Counters;
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     pub(crate) timer: Arc<Timer>,
     pub(crate) quiescer: Arc<Quiescer>,
     pub(crate) liveness: LivenessTable,
-    pub(crate) renewer: Arc<LeaseRenewer<Weak<Group>>>,
+    pub(crate) renewer: Arc<LeaseRenewer<Weak<Endpoint>>>,
     /// The read leases on shards without a local replica.
     pub(crate) client_renewer: Arc<LeaseRenewer<ClientHolder>>,
     pub(crate) granted_leases: GrantedLeases,
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
     pub(crate) nodes: OnceLock<Arc<Nodes>>,
     /// Serializes `listen` and updates to the stored identity.
     pub(crate) identity_lock: tokio::sync::Mutex<()>,
-    groups: RwLock<Groups>,
+    pub(super) table: RwLock<GroupTable>,
     pub(crate) routes: Routes,
     submission: Submission,
     pub(crate) runtime: Handle,
@@ -134,7 +134,7 @@ impl Shared {
         runtime.spawn(timer.clone().run().with_subscriber(log.clone()));
         let shared = Self {
             config: Arc::new(config),
-            returned: Mutex::new(journal.groups().into_iter().collect()),
+            returned: Mutex::new(stored_groups(&journal).map(|(id, _)| id).collect()),
             journal,
             repairs,
             ephemeral: OnceLock::new(),
@@ -171,7 +171,7 @@ impl Shared {
             options,
             opened: Mutex::default(),
             timeout_overrides: Mutex::default(),
-            groups: RwLock::default(),
+            table: RwLock::default(),
             routes: Routes::default(),
             runtime,
             log,
@@ -277,68 +277,15 @@ impl Shared {
     /// Accepts a frame of commands atomically.
     pub(crate) fn submit(&self, records: &[u8], acknowledged: u64) -> Result<(), EngineError> {
         self.check_open()?;
-        let groups = self.groups.read();
+        let table = self.table.read();
         self.submission
-            .submit(records, acknowledged, &groups, &self.routes)
+            .submit(records, acknowledged, &table.destinations, &self.routes)
     }
 
     /// Cancels the given requests if they are still queued, and returns those it cancelled.
     pub(crate) fn withdraw(&self, group: u32, requests: &[u64]) -> Vec<u64> {
-        let to = self.groups.read().get(&group).cloned();
+        let to = self.table.read().destinations.get(&group).cloned();
         to.map_or_else(Vec::new, |to| self.proposer.withdraw(to.queue(), requests))
-    }
-
-    /// An open group.
-    pub(crate) fn find(&self, id: u32) -> Option<Arc<Group>> {
-        match self.groups.read().get(&id)? {
-            Destination::Local(group) => Some(group.clone()),
-            Destination::Remote(_) => None,
-        }
-    }
-
-    /// A registered group without a local replica.
-    pub(crate) fn find_remote(&self, id: u32) -> Option<Arc<RemoteGroup>> {
-        match self.groups.read().get(&id)? {
-            Destination::Local(_) => None,
-            Destination::Remote(group) => Some(group.clone()),
-        }
-    }
-
-    /// Registers a group unless the engine is closing or has failed. Checking under the lock
-    /// ensures that shutdown sees every group.
-    pub(crate) fn insert(&self, group: Destination) -> Result<(), EngineError> {
-        let mut groups = self.groups.write();
-        self.check_open()?;
-        groups.insert(group.queue().group, group);
-        Ok(())
-    }
-
-    /// Unregisters a closed group.
-    pub(crate) fn forget(&self, id: u32) {
-        if let Some(group) = self.groups.write().remove(&id) {
-            self.proposer.flights.keep(id, &group.queue().flight);
-        }
-    }
-
-    /// The number of local and remote groups.
-    pub(crate) fn group_count(&self) -> usize {
-        self.groups.read().len()
-    }
-
-    /// All local and remote groups, ordered by id.
-    pub(crate) fn destinations(&self) -> Vec<Destination> {
-        let mut groups: Vec<_> = self.groups.read().values().cloned().collect();
-        groups.sort_unstable_by_key(|group| group.queue().group);
-        groups
-    }
-
-    /// The open local groups, ordered by id.
-    pub(crate) fn all(&self) -> Vec<Arc<Group>> {
-        let here = |destination| match destination {
-            Destination::Local(group) => Some(group),
-            Destination::Remote(_) => None,
-        };
-        self.destinations().into_iter().filter_map(here).collect()
     }
 
     /// The cluster; 0 = none yet.
@@ -410,13 +357,9 @@ impl Drop for Shared {
     fn drop(&mut self) {
         self.proposer.stop();
         self.timer.stop();
-        for destination in self.destinations() {
-            destination.halt();
-            if let Destination::Local(group) = destination
-                && let Some(raft) = group.raft().cloned()
-            {
-                self.runtime.spawn(async move { raft.shutdown().await });
-            }
+        self.halt(|_| true);
+        for raft in self.all().iter().filter_map(|it| it.raft().cloned()) {
+            self.runtime.spawn(async move { raft.shutdown().await });
         }
     }
 }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raft_kv_journal::{GroupLog, Journal, JournalError, JournalOptions};
 
 use crate::error::EngineError;
@@ -15,7 +16,7 @@ use crate::node::shared::Shared;
 use crate::node::snapshot_repairs::SnapshotRepairs;
 use crate::raft::election::in_doubt;
 use crate::shards::LeaseObstacle;
-use crate::shards::descriptor::is_ephemeral;
+use crate::shards::descriptor::{is_ephemeral, is_group};
 use crate::world::write_for;
 
 /// The log cache may use the shard memory limit divided by this, in addition to that limit.
@@ -52,7 +53,21 @@ fn open_at(location: Location, options: &EngineOptions) -> Result<Journal, Engin
     Ok(journal)
 }
 
+/// The groups in a journal, with their descriptors.
+pub(crate) fn stored_groups(journal: &Journal) -> impl Iterator<Item = (u32, Bytes)> {
+    let describe = |id| Some((id, journal.group(id).state().descriptor?));
+    (journal.groups().into_iter().filter_map(describe)).filter(|(_, it)| is_group(it))
+}
+
 impl Shared {
+    /// The log of a group that is stored on this node.
+    pub(crate) fn stored_log(&self, id: u32) -> Result<GroupLog, EngineError> {
+        let is_stored = |log: &GroupLog| log.state().descriptor.is_some_and(|it| is_group(&it));
+        Some(self.log(id))
+            .filter(is_stored)
+            .ok_or(EngineError::NoSuchGroup(id))
+    }
+
     /// A group's log, in whichever journal holds it.
     pub(crate) fn log(&self, id: u32) -> GroupLog {
         let persistent = self.journal.group(id);
@@ -99,7 +114,7 @@ impl Shared {
     fn storage_failed(&self, error: JournalError) {
         for group in self.all() {
             group.replica.lease.end();
-            group.replica.release_read_lease(LeaseObstacle::Closed);
+            group.replica.release_read_leases(LeaseObstacle::Closed);
         }
         let kind = FailureKind::of(&error);
         // Emitted first, so that the host knows the cause when it sees the refusals.

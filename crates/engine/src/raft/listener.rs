@@ -1,7 +1,9 @@
 //! Notifications from a replica to the layers above it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use crate::raft::shard_replica::ShardReplica;
 use crate::raft::types::LogId;
 
 /// Observes a replica. Calls are synchronous, so they stay ordered with lease and vote changes, and
@@ -27,6 +29,12 @@ pub(crate) trait ReplicaListener: Send + Sync {
 
     /// An unresponsive member has responded again.
     fn member_answers(&self, node: u64);
+
+    /// A shard was added to a shared group.
+    fn shard_added(&self, shard: &Arc<ShardReplica>);
+
+    /// A shard was removed from a shared group.
+    fn shard_removed(&self, shard: u32);
 
     /// The replica is stopping.
     fn halted(&self);

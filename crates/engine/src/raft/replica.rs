@@ -1,13 +1,14 @@
 //! The state of a group's local replica.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::stream::AbortHandle;
 use parking_lot::Mutex;
-use raft_kv_journal::GroupLog;
+use raft_kv_journal::{GroupLog, Journal};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -25,10 +26,13 @@ use crate::raft::listener::ReplicaListener;
 use crate::raft::members::{MemberLog, members_of};
 use crate::raft::replication::apply_lag::{AckThrottle, ApplyLag, Backlog};
 use crate::raft::replication::read_grants::ReadGrants;
+use crate::raft::shard_replica::ShardReplica;
+use crate::raft::shard_set::ShardSet;
+use crate::raft::snapshot::chain::SnapshotChain;
 use crate::raft::snapshot::tracker::{SnapshotTracker, stored_meta};
 use crate::raft::storage::member_record::{MemberRecord, is_older};
 use crate::raft::types::{LogId, Membership, StoredMembership};
-use crate::shards::{LeaseObstacle, Memory, NativeShard, ReadLease};
+use crate::shards::{LeaseObstacle, Memory};
 use crate::statistics::Counters;
 use crate::world::{ReadLeaseGuard, World};
 
@@ -51,8 +55,9 @@ pub(crate) struct Replica {
     bound: AtomicBool,
     pub(crate) log: GroupLog,
     pub(crate) lease: Lease,
-    /// The read leases that this node has granted as the leader of a native shard.
+    /// The read leases that this node has granted as the leader of native shards.
     pub(crate) read_grants: ReadGrants,
+    /// The group's time, if the host applies the log. Each native shard has its own.
     pub(crate) stamper: Arc<Stamper>,
     pub(crate) events: Arc<EventQueue>,
     pub(crate) counters: Arc<Counters>,
@@ -65,11 +70,13 @@ pub(crate) struct Replica {
     pub(crate) members: Mutex<MemberLog>,
     pub(crate) quiescence: QuiescenceState,
     pub(crate) snapshots: SnapshotTracker,
-    /// The state, if the group is a native shard.
-    pub(crate) shard: Option<NativeShard>,
+    /// The group's own snapshot.
+    pub(crate) chain: Arc<SnapshotChain>,
+    /// The native shards, unless the host applies the log.
+    pub(crate) shards: Option<ShardSet>,
     /// The minimum log end of a candidate, after this replica lost or deleted its log.
     promised_log_end: Mutex<Option<LogId>>,
-    /// Index of the last entry applied to the shard or queued for the host.
+    /// Index of the last entry applied to the shards or queued for the host.
     pub(crate) applied_index: AtomicU64,
     /// openraft has started, so failures no longer reach the caller of `open`.
     pub(crate) runs: AtomicBool,
@@ -91,6 +98,8 @@ pub(crate) struct ReplicaParts {
     pub(crate) node: u64,
     pub(crate) bound: bool,
     pub(crate) log: GroupLog,
+    /// The journal for the snapshots of a shared group's shards.
+    pub(crate) journal: Journal,
     pub(crate) lease: Lease,
     pub(crate) events: Arc<EventQueue>,
     pub(crate) counters: Arc<Counters>,
@@ -106,24 +115,20 @@ pub(crate) struct ReplicaParts {
 }
 
 impl Replica {
-    pub(crate) fn new(parts: ReplicaParts) -> Self {
+    pub(crate) fn new(parts: ReplicaParts) -> io::Result<Self> {
         let record = MemberRecord::of(&parts.log.state()).ok().flatten();
         let term = record
             .as_ref()
             .map_or(0, |record| record.vote.leader_id().term);
-        let state = parts.log.state();
-        let is_new = state.snapshot.is_none();
+
         let trusted = parts.world.injected_bugs().votes_while_in_doubt;
         let promised = record.and_then(|record| record.promised_log_end);
-        let mut shard = state
-            .descriptor
-            .and_then(|descriptor| NativeShard::of(&descriptor, is_new, &parts.memory));
-        if let Some(shard) = &mut shard {
-            shard.read_lease.injected_bugs = parts.world.injected_bugs();
-        }
+        let chain = Arc::new(SnapshotChain::new(parts.log.clone()));
+        let shards = ShardSet::open(&chain, parts.journal, parts.memory, parts.world.clone())?;
         let backlog = Backlog::new(parts.log.clone(), parts.snapshot_log_bytes_min);
-        Self {
-            shard,
+        Ok(Self {
+            chain,
+            shards,
             id: parts.id,
             node: parts.node,
             bound: AtomicBool::new(parts.bound),
@@ -151,7 +156,7 @@ impl Replica {
             votes: AtomicBool::new(false),
             has_others: AtomicBool::new(false),
             listener: OnceLock::new(),
-        }
+        })
     }
 
     /// Sets the listener. Call this before openraft starts.
@@ -178,44 +183,74 @@ impl Replica {
         heard.is_some_and(|heard| heard.elapsed() < self.timing.election_timeout)
     }
 
-    /// The follower's side of read leases, if the group is a native shard.
-    pub(crate) fn read_lease(&self) -> Option<&ReadLease> {
-        self.shard.as_ref().map(|shard| &shard.read_lease)
+    /// The native shards, ordered by id.
+    pub(crate) fn all_shards(&self) -> Vec<Arc<ShardReplica>> {
+        self.shards.as_ref().map_or_else(Vec::new, ShardSet::all)
     }
 
-    /// Whether this node's read lease runs.
-    pub(crate) fn holds_read_lease(&self) -> bool {
-        let is_held = |lease: &ReadLease| lease.is_held(expiry_tick(self.lease.now()));
-        self.read_lease().is_some_and(is_held)
+    /// The shard that the group was created as. The group's snapshot is that shard's.
+    pub(super) fn single_shard(&self) -> Option<Arc<ShardReplica>> {
+        self.shards.as_ref()?.get(self.id)
+    }
+
+    /// The shards of a shared group.
+    pub(crate) fn shared_shards(&self) -> Option<&ShardSet> {
+        self.shards.as_ref().filter(|it| it.layout.is_shared())
+    }
+
+    /// The shards that this node could serve as their leader: bound and intact ones.
+    pub(crate) fn served_shards(&self) -> Vec<u32> {
+        let is_served = |it: &Arc<ShardReplica>| {
+            self.is_bound() && it.is_bound.load(Ordering::SeqCst) && self.is_intact(it)
+        };
+        self.all_shards()
+            .into_iter()
+            .filter(is_served)
+            .map(|it| it.id)
+            .collect()
+    }
+
+    /// The size of the group's snapshot and of those of its shards.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.chain.bytes() + self.shards.as_ref().map_or(0, ShardSet::file_bytes)
+    }
+
+    /// The number of shards on which this node's read lease runs.
+    pub(crate) fn read_leases_held(&self) -> u64 {
+        let tick = expiry_tick(self.lease.now());
+        self.all_shards()
+            .iter()
+            .filter(|it| it.native.read_lease.is_held(tick))
+            .count() as u64
     }
 
     /// Grants or renews a follower's read lease.
     pub(crate) fn grant_read_lease(
         &self,
+        shard: &ShardReplica,
         node: u64,
         number: MessageNumber,
         request: &LeaseRequest,
     ) -> LeaseReply {
-        let shard = self.shard.as_ref().ok_or(LeaseObstacle::Version)?;
         // With holders, the leader's reads wait for its own apply, which a write stall delays.
-        if shard.memory.is_full() {
+        if shard.native.memory.is_full() {
             return Err(LeaseObstacle::WriteHeavy);
         }
-        let info = shard.info();
+        let info = shard.native.info();
         if !self.other_members().iter().any(|it| it.node == node) {
             return Err(LeaseObstacle::Pending);
         }
         let keeps_up = |matching| {
             !self.follower(node, |it| it.is_silent) && self.is_caught_up(node, Some(matching))
         };
-        let (grants, term) = (&self.read_grants, request.term);
+        let grants = &self.read_grants;
         grants.check_policy(node, request, info.changes, keeps_up)?;
         let grant = grants.grant(
             (node, number),
-            term,
+            request,
             info.applied,
             &self.lease,
-            &self.stamper,
+            &shard.stamper,
         )?;
         // Commits now wait for the follower, and its lease for the entries up to the barrier.
         self.end_deferral(node);
@@ -225,19 +260,25 @@ impl Replica {
     /// Grants or renews the read lease of a node without a replica.
     pub(crate) fn grant_client_lease(
         &self,
+        shard: &ShardReplica,
         node: u64,
         number: MessageNumber,
         request: &LeaseRequest,
     ) -> LeaseReply {
-        let shard = self.shard.as_ref().ok_or(LeaseObstacle::Version)?;
-        let (grants, changes) = (&self.read_grants, shard.info().changes);
-        grants.grant_to_client((node, number), request, changes, &self.lease, &self.stamper)
+        let (grants, changes) = (&self.read_grants, shard.native.info().changes);
+        grants.grant_to_client(
+            (node, number),
+            request,
+            changes,
+            &self.lease,
+            &shard.stamper,
+        )
     }
 
-    /// Gives up this node's read lease, if it has one.
-    pub(crate) fn release_read_lease(&self, obstacle: LeaseObstacle) {
-        if let Some(lease) = self.read_lease() {
-            lease.release(obstacle);
+    /// Gives up this node's read leases.
+    pub(crate) fn release_read_leases(&self, obstacle: LeaseObstacle) {
+        for shard in self.all_shards() {
+            shard.native.read_lease.release(obstacle);
         }
     }
 
@@ -277,7 +318,8 @@ impl Replica {
     /// Binds the host's code. Returns `false` if the host has missed events and the replica must be
     /// reopened. A healthy follower of a native shard can be bound in place.
     pub(crate) fn bind(&self) -> bool {
-        let is_sound = self.shard.as_ref().is_some_and(NativeShard::is_loaded)
+        let is_sound = self.shards.is_some()
+            && self.all_shards().iter().all(|it| it.native.is_loaded())
             && !self.snapshots.backoff.is_failing();
         let follows = self.leadership.leader() != self.node && !self.is_sole_voter();
         if !(self.is_bound() || (is_sound && follows)) {
@@ -307,16 +349,12 @@ impl Replica {
     /// Whether applying the backlog may need much memory. With evicted keys, even a small entry can
     /// load a large value.
     pub(super) fn is_backlog_heavy(&self) -> bool {
-        self.backlog.was_long()
-            || self
-                .shard
-                .as_ref()
-                .is_some_and(NativeShard::has_evicted_keys)
+        self.backlog.was_long() || self.shards.as_ref().is_some_and(ShardSet::has_evicted_keys)
     }
 
     /// Whether entries are applied here: by the host if it has the code, or by the engine.
     pub(crate) fn applies(&self) -> bool {
-        self.is_bound() || self.shard.is_some()
+        self.is_bound() || self.shards.is_some()
     }
 
     /// Records a leader's commit index.
@@ -434,7 +472,7 @@ impl Replica {
     pub(crate) fn heard_leader(&self) -> Option<Member> {
         let (node, address) = (self.leadership.leader(), String::new());
         let is_other = node != 0 && node != self.node;
-        (is_other && self.shard.is_some()).then_some(Member { node, address })
+        (is_other && self.shards.is_some()).then_some(Member { node, address })
     }
 
     /// Whether the group has other members.
@@ -542,8 +580,8 @@ impl Replica {
     /// Revokes the lease and interrupts all waiting operations.
     pub(crate) fn halt(&self) {
         self.lease.end();
-        self.read_grants.refuse_clients(Duration::MAX);
-        self.release_read_lease(LeaseObstacle::Closed);
+        self.read_grants.refuse_all_clients();
+        self.release_read_leases(LeaseObstacle::Closed);
         self.quiescence.mark_awake();
         self.stop.store(true, Ordering::SeqCst);
         self.leadership.wake_waiters();

@@ -1,5 +1,6 @@
 //! Passes inbound Raft requests to openraft.
 
+use crate::entries::EntryLayout;
 use crate::network::{AppendRequest, Response, TransferRequest, VoteRequest};
 use crate::raft::state_machine::Raft;
 use crate::raft::types::Vote;
@@ -10,9 +11,13 @@ pub(crate) fn failed(what: impl ToString) -> Response {
     Response::Failed(what.to_string())
 }
 
-/// Handles an append. `is_native` selects the entry format to validate.
-pub(crate) async fn append(raft: &Raft, request: AppendRequest, is_native: bool) -> Response {
-    let request = match append_in(request, is_native) {
+/// Handles an append. `layout` is set if the entries are for native shards.
+pub(crate) async fn append(
+    raft: &Raft,
+    request: AppendRequest,
+    layout: Option<EntryLayout>,
+) -> Response {
+    let request = match append_in(request, layout) {
         Ok(request) => request,
         Err(error) => return failed(error),
     };

@@ -17,8 +17,9 @@ use tokio::time::Instant;
 use crate::entries::{event_type, word};
 use crate::host::{EventQueue, Lease, LeaseClock, StateMachineHost};
 use crate::raft::replica::{Replica, ReplicaParts};
-use crate::raft::snapshot::builder::finish;
+
 use crate::raft::state_machine::StateMachine;
+use crate::raft::storage::codec::encode_snapshot_meta;
 use crate::raft::storage::log_store::LogStore;
 use crate::raft::types::{Commands, Entry, LogId, Payload, SnapshotMeta, TypeConfig};
 use crate::shards::Memory;
@@ -86,21 +87,25 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
             opened: Instant::now(),
             length: Duration::from_secs(5),
         };
-        let replica = Arc::new(Replica::new(ReplicaParts {
-            id: 7,
-            node: 0,
-            bound: true,
-            log: journal.group(7),
-            lease: Lease::take(0, clock).unwrap(),
-            events: queue.clone(),
-            counters: Arc::default(),
-            world: World::default(),
-            memory: Arc::new(Memory::new(u64::MAX)),
-            quiescence_version: Arc::default(),
-            snapshot_log_bytes_min: u64::MAX,
-            election_timeout: Duration::from_secs(5),
-            guarded_until: Instant::now(),
-        }));
+        let replica = Arc::new(
+            Replica::new(ReplicaParts {
+                id: 7,
+                node: 0,
+                bound: true,
+                log: journal.group(7),
+                journal: journal.clone(),
+                lease: Lease::take(0, clock).unwrap(),
+                events: queue.clone(),
+                counters: Arc::default(),
+                world: World::default(),
+                memory: Arc::new(Memory::new(u64::MAX)),
+                quiescence_version: Arc::default(),
+                snapshot_log_bytes_min: u64::MAX,
+                election_timeout: Duration::from_secs(5),
+                guarded_until: Instant::now(),
+            })
+            .unwrap(),
+        );
         host.parts
             .set((Arc::downgrade(&queue), Arc::downgrade(&replica)))
             .unwrap();
@@ -179,7 +184,12 @@ async fn received_snapshot_replaces_an_older_one_that_started_later() {
     let coming = members.replica.log.begin_snapshot().unwrap();
     let mut older = member.get_snapshot_builder().await;
     older.build_snapshot().await.unwrap();
-    finish(&members.replica, coming, &up_to(25)).await.unwrap();
+    members
+        .replica
+        .chain
+        .finish(coming, encode_snapshot_meta(&up_to(25)))
+        .await
+        .unwrap();
     let counts = member.get_current_snapshot().await.unwrap();
     assert_eq!(counts.unwrap().meta, up_to(25));
 }

@@ -59,8 +59,8 @@ pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Type
 pub(crate) enum Applied {
     /// Queued for the host. `false` if it has no commands, as when they were stripped for ordering.
     Queued(bool),
-    /// Applied to a native shard.
-    Native(EntryResult),
+    /// Applied to native shards: a result per part, or `None` if the group no longer has its shard.
+    Native(Vec<Option<EntryResult>>),
 }
 
 /// An entry's payload, preceded by space for the header that `codec` writes once the log id is

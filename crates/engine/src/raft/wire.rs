@@ -8,13 +8,12 @@ use openraft::raft::{
     VoteResponse,
 };
 
-use crate::entries::{STORED_HEADER_BYTES, is_valid_entry};
+use crate::entries::{EntryLayout, is_valid_entry};
 use crate::limits::NUMBER_END;
 use crate::network;
 use crate::raft::ids::{log_id_in, log_id_out, vote_in, vote_out};
 use crate::raft::storage::codec::{damaged, decode_entry, encode_entry};
-use crate::raft::types::{Commands, Entry, LogId, Payload, TypeConfig, Vote};
-use crate::shards::is_native_entry;
+use crate::raft::types::{Entry, LogId, Payload, TypeConfig, Vote};
 
 /// Received entries up to this length are copied, so that they do not keep whole frames in memory.
 const ENTRY_COPIED_BYTES_MAX: usize = 32 * 1024;
@@ -40,15 +39,14 @@ fn detach(stored: Bytes) -> Bytes {
 
 /// Decodes and validates an entry. Command entries are checked fully, because the host trusts their
 /// layout. Native entries are validated later, on apply.
-fn entry_in(stored: Bytes, is_native: bool) -> io::Result<Entry> {
+fn entry_in(stored: Bytes, layout: Option<EntryLayout>) -> io::Result<Entry> {
     let entry = decode_entry(detach(stored))?;
-    let is_valid = if is_native {
-        is_native_entry
-    } else {
-        is_valid_entry
+    let is_valid = |entry: Bytes| match layout {
+        Some(layout) => layout.decode(entry).is_some(),
+        None => is_valid_entry(&entry),
     };
     match &entry.payload {
-        Payload::Normal(Commands(stored)) if !is_valid(&stored[STORED_HEADER_BYTES..]) => {
+        Payload::Normal(commands) if !is_valid(commands.entry()) => {
             Err(damaged("entry's commands"))
         }
         _ if entry.log_id.index >= NUMBER_END => Err(damaged("entry's index")),
@@ -84,10 +82,10 @@ pub(crate) fn is_valid_request(request: &network::Request, from: u64) -> bool {
 
 pub(crate) fn append_in(
     request: network::AppendRequest,
-    is_native: bool,
+    layout: Option<EntryLayout>,
 ) -> io::Result<AppendEntriesRequest<TypeConfig>> {
     let entries = request.entries.into_iter();
-    let entries = entries.map(|stored| entry_in(stored, is_native));
+    let entries = entries.map(|stored| entry_in(stored, layout));
     let entries: io::Result<Vec<_>> = entries.collect();
     Ok(AppendEntriesRequest {
         vote: vote_in(request.vote),

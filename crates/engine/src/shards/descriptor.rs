@@ -1,6 +1,6 @@
-//! Parses the descriptor prefix that marks a group as a native or ephemeral shard.
+//! Parses the descriptor prefix that marks a native shard, or a group that shards share.
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use raft_kv_routing::HashRange;
 
 /// First byte of a native shard's descriptor; no other descriptor starts with it. It is followed by
@@ -10,9 +10,40 @@ pub(crate) const MARK: u8 = 1;
 /// Like [`MARK`], for an ephemeral shard.
 const EPHEMERAL_MARK: u8 = 2;
 
-/// Whether the engine keeps the group's state.
+/// First byte of a shared group's descriptor, before opaque host data. Log entries add its shards.
+const SHARED_MARK: u8 = 3;
+
+/// First byte of the journal's descriptor for the snapshots of a shard in a shared group. The
+/// group's id follows.
+const SHARD_FILES_MARK: u8 = 4;
+
+/// Whether the engine keeps the state that is stored under this descriptor.
 pub(crate) fn is_native(descriptor: &[u8]) -> bool {
-    descriptor.first() == Some(&MARK) || is_ephemeral(descriptor)
+    matches!(
+        descriptor.first(),
+        Some(&(MARK | EPHEMERAL_MARK | SHARED_MARK | SHARD_FILES_MARK))
+    )
+}
+
+pub(crate) fn is_shared(descriptor: &[u8]) -> bool {
+    descriptor.first() == Some(&SHARED_MARK)
+}
+
+/// Whether a shared group can hold a shard with this descriptor.
+pub(crate) fn is_shareable(descriptor: &[u8]) -> bool {
+    !is_ephemeral(descriptor) && read(descriptor).is_some()
+}
+
+/// The descriptor under which the journal stores the snapshots of one of this group's shards.
+pub(crate) fn shard_files_of(group: u32) -> Bytes {
+    [&[SHARD_FILES_MARK][..], &group.to_le_bytes()]
+        .concat()
+        .into()
+}
+
+/// Whether the journal stores a group under this descriptor, and not just a shard's snapshots.
+pub(crate) fn is_group(descriptor: &[u8]) -> bool {
+    descriptor.first() != Some(&SHARD_FILES_MARK)
 }
 
 /// Whether a replica's data is lost when its process exits.
@@ -22,7 +53,7 @@ pub(crate) fn is_ephemeral(descriptor: &[u8]) -> bool {
 
 /// A native shard's keyspace name and initial range.
 pub(super) fn read(mut descriptor: &[u8]) -> Option<(&str, Option<HashRange>)> {
-    if !is_native(descriptor) {
+    if !matches!(descriptor.first(), Some(&(MARK | EPHEMERAL_MARK))) {
         return None;
     }
     descriptor.advance(1);

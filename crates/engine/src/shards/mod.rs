@@ -1,7 +1,8 @@
 //! Native shards, whose state lives in the engine.
 //!
 //! The leader's host executes commands, and every replica applies the resulting mutations here. The
-//! descriptor marks a group as a native shard. Other groups' entries are applied by the host.
+//! descriptor marks a group as a native shard, or as one that several shards share. Other groups'
+//! entries are applied by the host.
 
 mod checksums;
 mod client_lease;
@@ -28,9 +29,9 @@ use checksums::Checksums;
 use parking_lot::{Mutex, MutexGuard};
 use raft_kv_routing::HashRange;
 use raft_kv_state::{
-    Answer, ChangeQuery, CopyBatch, ENTRY_FORMAT, Effect, EntryError, ExpiryBatch, ExpiryLimits,
-    Extent, HandoffSize, HookEventQuery, HookEvents, ListPage, ListQuery, Origin, OwnedRecords,
-    Shard, Snapshot, SnapshotLoader, Unreadable,
+    Answer, ChangeQuery, CopyBatch, Effect, EntryError, ExpiryBatch, ExpiryLimits, Extent,
+    HandoffSize, HookEventQuery, HookEvents, ListPage, ListQuery, Origin, OwnedRecords, Shard,
+    Snapshot, SnapshotLoader, Unreadable,
 };
 use shrinking::ShrinkDetector;
 
@@ -46,11 +47,6 @@ pub(crate) use read_lease::{HeldGrant, LeaderId, LeaseTicket, ReadLease};
 
 /// Approximate fixed memory per group: openraft's tasks and channels, and journal state.
 const GROUP_BYTES: u64 = 100 * 1024;
-
-/// Whether an entry starts with the native shard format byte.
-pub(crate) fn is_native_entry(entry: &[u8]) -> bool {
-    entry.first() == Some(&ENTRY_FORMAT)
-}
 
 /// A replica's [`Shard`] with its locking, memory accounting, change feed and checksums.
 pub(crate) struct NativeShard {
@@ -70,6 +66,8 @@ pub(crate) struct NativeShard {
     pub(crate) is_snapshotting: AtomicBool,
     /// Some keys are evicted to disk.
     has_evicted_keys: AtomicBool,
+    /// How many shards of its group have evicted keys.
+    pub(crate) evicted_shards: Arc<AtomicU64>,
     /// The shard has intents or commit records.
     has_transactions: AtomicBool,
     /// `false` until the snapshot is loaded, and after it is found corrupt.
@@ -86,7 +84,7 @@ pub(crate) struct NativeShard {
 /// The shard and its position in the log.
 struct State {
     shard: Shard,
-    /// Index of the last applied entry.
+    /// Index of the last applied entry that had a part for the shard, or of its loaded snapshot.
     applied: u64,
     /// The log is retained after this index, for replay onto a leader's state.
     logged_since: u64,
@@ -138,6 +136,7 @@ impl NativeShard {
             shrinking: ShrinkDetector::default(),
             is_snapshotting: AtomicBool::new(false),
             has_evicted_keys: AtomicBool::new(false),
+            evicted_shards: Arc::default(),
             has_transactions: AtomicBool::new(false),
             is_loaded: AtomicBool::new(is_new),
             is_unsaved: AtomicBool::new(false),
@@ -222,12 +221,23 @@ impl NativeShard {
         let before = self.overhead.swap(overhead, Ordering::Relaxed);
         self.memory.overhead_changed(before, overhead);
         self.shrinking.changed(state.shard.weight() + ids);
-        self.has_evicted_keys
-            .store(state.shard.has_evicted_keys(), Ordering::Relaxed);
+        self.set_evicted(state.shard.has_evicted_keys());
         self.has_transactions
             .store(state.shard.has_transactions(), Ordering::SeqCst);
         self.read_lease.set_range(state.shard.range());
         *self.info.lock() = state.info();
+    }
+
+    fn set_evicted(&self, has_evicted_keys: bool) {
+        match (
+            self.has_evicted_keys
+                .swap(has_evicted_keys, Ordering::Relaxed),
+            has_evicted_keys,
+        ) {
+            (false, true) => drop(self.evicted_shards.fetch_add(1, Ordering::Relaxed)),
+            (true, false) => drop(self.evicted_shards.fetch_sub(1, Ordering::Relaxed)),
+            _ => {}
+        }
     }
 
     pub(crate) fn has_evicted_keys(&self) -> bool {
@@ -286,6 +296,13 @@ impl NativeShard {
     /// Whether the state derives from snapshot `number`, and no other has started.
     pub(crate) fn is_saved_in(&self, number: u64) -> bool {
         self.state.lock().saved == Saved::In(number)
+    }
+
+    /// Whether the state differs from the snapshot that ends at `index`.
+    pub(crate) fn has_changed_since(&self, index: u64) -> bool {
+        let state = self.state.lock();
+        let is_stored = matches!(state.saved, Saved::In(_)) || !self.is_loaded();
+        state.applied > index || (state.applied > 0 && !is_stored)
     }
 
     /// Index of the last applied entry.
@@ -433,9 +450,9 @@ impl NativeShard {
     }
 
     /// Captures a snapshot at log index `last`, incrementally on top of snapshot `below` if
-    /// possible. Returns `None` while a rebuilt state is ahead of `last`, because a restart would
-    /// apply entries twice.
-    pub(crate) fn snapshot_at(&self, last: u64, below: Option<u64>) -> Option<Snapshot> {
+    /// possible, with the index of the shard's last entry. Returns `None` while a rebuilt state is
+    /// ahead of `last`, because a restart would apply entries twice.
+    pub(crate) fn snapshot_at(&self, last: u64, below: Option<u64>) -> Option<(u64, Snapshot)> {
         let state = &mut *self.state.lock();
         if !self.is_loaded() || state.applied > last {
             return None;
@@ -449,7 +466,7 @@ impl NativeShard {
         state.shard.mark_saved();
         state.saved = Saved::Begun;
         self.is_unsaved.store(false, Ordering::Relaxed);
-        Some(snapshot)
+        Some((state.applied, snapshot))
     }
 
     /// See [`Checksums::at`].
@@ -487,6 +504,7 @@ impl Drop for NativeShard {
             let empty = Shard::new(&self.keyspace, None);
             raft_kv_state::free_here(std::mem::replace(&mut self.state.get_mut().shard, empty));
         }
+        self.set_evicted(false);
     }
 }
 

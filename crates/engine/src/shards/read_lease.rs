@@ -346,6 +346,20 @@ impl ReadLease {
         }
     }
 
+    /// Catches up with entries that had no part for this shard.
+    pub(crate) fn catch_up(&self, log_end: (LeaderId, u64), applied: u64) {
+        self.appended(log_end.0, log_end.1, None);
+        self.applied(applied);
+    }
+
+    /// Whether the lease waits for its barrier or its floor, which any shard's entries can reach.
+    pub(crate) fn awaits_entries(&self) -> bool {
+        let state = self.state.lock();
+        let is_below_floor =
+            |it: &ReadLeaseMemory| state.position(state.applied) < it.get(ReadLeaseMemory::FLOOR);
+        state.pending.is_some() || state.marks().is_some_and(is_below_floor)
+    }
+
     /// Publishes the owned range.
     pub(super) fn set_range(&self, range: Option<HashRange>) {
         let mut state = self.state.lock();

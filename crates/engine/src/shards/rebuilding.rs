@@ -32,6 +32,13 @@ impl NativeShard {
         self.awaits_rebuild.load(Ordering::Relaxed)
     }
 
+    /// Whether a rebuild must replay entries onto the leader's state. Returns `true` instead of
+    /// blocking.
+    pub(crate) fn rebuild_needs_log(&self) -> bool {
+        self.awaits_rebuild()
+            && (self.state.try_lock()).is_none_or(|it| it.applied > it.logged_since)
+    }
+
     pub(crate) fn end_rebuild(&self) {
         self.awaits_rebuild.store(false, Ordering::Relaxed);
     }

@@ -204,7 +204,7 @@ fn state_ahead_of_the_log_is_not_snapshotted() {
     assert!(rebuild(&member, &leader));
     assert!(member.snapshot_at(8, None).is_none());
     apply(&member, 9..=12);
-    let written = member.snapshot_at(12, None).unwrap();
+    let (_, written) = member.snapshot_at(12, None).unwrap();
     assert!(pieces(written) == state(&leader));
 }
 
@@ -265,7 +265,13 @@ fn feed_reports_a_handoff_only_after_earlier_changes() {
 fn incremental_snapshot_requires_the_current_base() {
     let shard = shard();
     apply(&shard, 1..=3);
-    let is_layer_above = |number| shard.snapshot_at(3, Some(number)).unwrap().is_incremental();
+    let is_layer_above = |number| {
+        shard
+            .snapshot_at(3, Some(number))
+            .unwrap()
+            .1
+            .is_incremental()
+    };
     assert!(!is_layer_above(0));
     shard.saved(1);
     assert!(is_layer_above(1));
@@ -288,5 +294,5 @@ fn rebuild_invalidates_a_snapshot_started_earlier() {
     member.saved(1);
     assert!(!member.replace(1, begun, |_, _| Ok(())).unwrap());
     assert_eq!(state(&member), state(&leader));
-    assert!(!member.snapshot_at(3, Some(1)).unwrap().is_incremental());
+    assert!(!member.snapshot_at(3, Some(1)).unwrap().1.is_incremental());
 }

@@ -26,6 +26,17 @@ pub struct InjectedBugs {
     pub loses_rounds: bool,
     /// Puts work without this guard.
     pub missing_put_guard: Option<PutGuard>,
+    /// Shared groups work without this guard.
+    pub missing_sharing_guard: Option<SharingGuard>,
+}
+
+/// The safety mechanisms of shared groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SharingGuard {
+    /// The log is compacted only when every changed shard has been saved.
+    AllSaved,
+    /// A late entry does not bring back a removed shard.
+    Tombstones,
 }
 
 /// The safety mechanisms of puts.
@@ -94,6 +105,11 @@ impl InjectedBugs {
     /// Whether a guard is in effect.
     pub(crate) fn has(self, guard: ReadLeaseGuard) -> bool {
         self.missing_guard != Some(guard)
+    }
+
+    /// Whether a guard of shared groups is in effect.
+    pub(crate) fn has_for_sharing(self, guard: SharingGuard) -> bool {
+        self.missing_sharing_guard != Some(guard)
     }
 
     /// Whether a guard of puts is in effect.

@@ -27,7 +27,7 @@ use tracing::instrument::WithSubscriber;
 use crate::error::EngineError;
 use crate::world::runtime::{is_current, runtime};
 
-pub use injected_bugs::{InjectedBugs, PutGuard, ReadLeaseGuard};
+pub use injected_bugs::{InjectedBugs, PutGuard, ReadLeaseGuard, SharingGuard};
 pub(crate) use runtime::write_for;
 
 struct Simulated {

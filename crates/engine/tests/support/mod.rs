@@ -14,6 +14,7 @@ pub mod frames;
 pub mod router;
 pub mod shard;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once, OnceLock};
 use std::time::{Duration, Instant};
@@ -82,6 +83,12 @@ pub struct View {
     pub wanted: Vec<u32>,
     pub removed: Vec<u32>,
     pub results: Vec<Vec<u8>>,
+    /// The shards that shared groups have reported.
+    pub shards: BTreeSet<u32>,
+    /// The shards that have lost their state.
+    pub lost: Vec<u32>,
+    /// The shard and the log index of each entry of the host that was applied.
+    pub applied: Vec<(u32, u64)>,
     /// Each RPC's sender, and whether it belongs to the cluster.
     pub calls: Vec<(u64, bool)>,
     /// Peer state changes, as node and state.
@@ -306,6 +313,19 @@ fn requests_of(entry: &[u8]) -> Vec<u8> {
     requests.flatten().collect()
 }
 
+fn record(view: &mut View, event: &[u8]) -> Option<Answer> {
+    match word(event, 4) {
+        16 => view
+            .results
+            .push(event[16..16 + word(event, 12) as usize].to_vec()),
+        24 => view.applied.push((word(event, 8), number(event, 20))),
+        26 => view.lost.push(word(event, 8)),
+        31 => drop(view.shards.insert(word(event, 12))),
+        _ => drop(view.shards.remove(&word(event, 12))),
+    }
+    None
+}
+
 fn handle(view: &mut View, event: &[u8]) -> Option<Answer> {
     let group = word(event, 8);
     match word(event, 4) {
@@ -345,12 +365,9 @@ fn handle(view: &mut View, event: &[u8]) -> Option<Answer> {
             return None;
         }
         // 22 is "group stopped". A real host would reopen the group.
-        20 | 22 | 24 | 27 => return None,
-        16 => {
-            let end = 16 + word(event, 12) as usize;
-            view.results.push(event[16..end].to_vec());
-            return None;
-        }
+        20 | 22 | 25 | 27 | 30 => return None,
+        16 | 24 | 26 | 31 | 32 => return record(view, event),
+
         _ => {}
     }
     let known = view.groups.entry(group).or_default();

@@ -1,5 +1,7 @@
 //! A native shard, and entries for it.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use raft_kv_engine::Engine;
 use raft_kv_routing::HASH_SPACE;
@@ -16,7 +18,26 @@ pub fn descriptor() -> Bytes {
 }
 
 /// Creates the keys and waits until the leader has applied them.
-pub async fn write(leader: &Engine, keys: std::ops::Range<u32>) {
+pub async fn write(leader: &Engine, keys: Range<u32>) {
+    write_to(leader, GROUP, keys).await;
+}
+
+/// Like `write`, for this shard.
+pub async fn write_to(leader: &Engine, shard: u32, keys: Range<u32>) {
+    leader.propose(shard, 1, &entry(keys.clone()));
+    until("applied", || async { has(leader, shard, keys.start) }).await;
+}
+
+/// Whether the local replica has a key.
+pub fn has(engine: &Engine, shard: u32, key: u32) -> bool {
+    engine
+        .find_record(shard, &key.to_le_bytes())
+        .unwrap()
+        .is_some()
+}
+
+/// An entry that creates the keys.
+pub fn entry(keys: Range<u32>) -> Vec<u8> {
     let session = SessionMark {
         node: 1,
         incarnation: 1,
@@ -47,7 +68,5 @@ pub async fn write(leader: &Engine, keys: std::ops::Range<u32>) {
         sessions: vec![session],
         sections: sections.collect(),
     };
-    leader.propose(GROUP, 1, &entry.encode().unwrap());
-    let is_applied = || async { leader.find_record(GROUP, &keys[0]).unwrap().is_some() };
-    until("applied", is_applied).await;
+    entry.encode().unwrap()
 }

@@ -20,6 +20,7 @@ impl Replica {
         self.quiescence.forget_watch();
         self.quiescence.mark_awake();
         self.stamper.lead();
+        self.all_shards().iter().for_each(|it| it.stamper.lead());
         self.lease.lead(term);
         self.announce_leader(self.node, term);
         self.leadership.set_leading(true);
@@ -31,7 +32,7 @@ impl Replica {
         self.quiescence.forget_watch();
         self.quiescence.mark_awake();
         self.lease.follow();
-        self.release_read_lease(LeaseObstacle::Pending);
+        self.release_read_leases(LeaseObstacle::Pending);
         let led = self.leadership.set_leading(false);
         log_following(self, vote, led);
         let leader_id = vote.leader_id();

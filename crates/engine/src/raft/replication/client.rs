@@ -173,7 +173,7 @@ impl RaftClient {
         // A native shard's results come from its leader, so a follower can expose an entry only
         // under a read lease.
         if let Some(commit) = committed
-            && (self.replica.shard.is_none() || self.replica.read_grants.exposes(commit.index))
+            && (self.replica.shards.is_none() || self.replica.read_grants.exposes(commit.index))
         {
             self.replica.lease.announce_commit(commit.index);
         }
@@ -220,7 +220,7 @@ impl RaftClient {
         if was_silent {
             replica.notify(|listener| listener.member_answers(member));
         }
-        if let (Some(Ok(Some(matching))), Some(_)) = (&appended, &replica.shard) {
+        if let (Some(Ok(Some(matching))), Some(_)) = (&appended, &replica.shards) {
             let grants = &replica.read_grants;
             grants.acknowledged(context.term, member, matching.index);
             // openraft takes no match index from a heartbeat.
@@ -263,7 +263,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         }
         let client = &*self;
         let (node, mut credit) = (client.member.node, CatchUpCredit::default());
-        let is_shard = client.replica.shard.is_some();
+        let is_shard = client.replica.shards.is_some();
         let input = Box::pin(defer_appends(input, &client.replica, node, client.deferral));
         let is_urgent = move || client.replica.is_urgent(node);
         let input = piggyback_commits(input, node, is_urgent).then(move |request| {

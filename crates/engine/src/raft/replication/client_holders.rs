@@ -98,7 +98,7 @@ pub(super) struct ClientHolders {
     holders: BTreeMap<u64, Holder>,
     /// In log order. None of them has committed, so the limits on proposals bound their number.
     pending: VecDeque<Invalidation>,
-    /// The index of the log's last entry.
+    /// The index of the log's last entry, as of the last use.
     pub(super) appended: u64,
     delays: Delays,
     injected_bugs: InjectedBugs,
@@ -150,6 +150,10 @@ impl ClientHolders {
         let acknowledged = acknowledged.unwrap_or(u64::MAX);
         let done = self.pending.partition_point(|it| it.index <= acknowledged);
         self.pending.drain(..done);
+    }
+
+    pub(super) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     pub(super) fn push(&mut self, invalidation: Invalidation) {

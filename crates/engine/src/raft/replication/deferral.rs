@@ -92,7 +92,7 @@ impl Replica {
     /// Whether a follower must get every entry and commit index immediately. Every node acts on its
     /// own copy of a system group, and commits wait for the holder of a read lease.
     pub(super) fn is_urgent(&self, node: u64) -> bool {
-        self.shard.is_none() || self.read_grants.is_holder(node)
+        self.shards.is_none() || self.read_grants.is_holder(node)
     }
 
     /// Sends what is being held for a follower.

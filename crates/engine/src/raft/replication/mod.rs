@@ -8,5 +8,6 @@ mod client_grants;
 mod client_holders;
 pub(super) mod commit_notices;
 pub(super) mod deferral;
+pub(super) mod held_leases;
 pub(super) mod lease_policy;
 pub(super) mod read_grants;

@@ -1,6 +1,6 @@
 //! The leader's side of read leases. `docs/internals/read-leases.md` describes the protocol.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,35 +24,95 @@ use crate::world::{InjectedBugs, ReadLeaseGuard, SteadyClock, World};
 struct Follower {
     /// The highest index that it has acknowledged in this term.
     matching: u64,
-    /// The end of its lease on the steady clock, or zero.
+    /// The latest end of its leases on the steady clock, or zero.
     until: Duration,
-    /// Its newest message that got a grant.
-    granted: MessageNumber,
+    leases: BTreeMap<u32, FollowerLease>,
     lateness: Lateness,
 }
 
-pub(super) struct State {
+/// A follower's lease on one shard.
+#[derive(Default)]
+struct FollowerLease {
+    until: Duration,
+    /// Its newest message that got a grant.
+    granted: MessageNumber,
+}
+
+impl Follower {
+    fn end_leases(&mut self) {
+        self.until = Duration::ZERO;
+        self.leases.clear();
+    }
+}
+
+/// A shard's policy and its clients.
+pub(super) struct ShardGrants {
     /// The hash of the host's module version, if it allows read leases.
     pub(super) version: Option<u64>,
-    term: u64,
-    /// The highest match index that openraft has been given in this term.
-    passed: u64,
-    /// The highest commit index that was sent to any follower.
-    commit_sent: u64,
-    /// The transfers and membership changes in progress.
-    pub(super) revocations: u32,
-    followers: BTreeMap<u64, Follower>,
     pub(super) clients: ClientHolders,
     /// No client gets a lease before this time.
     pub(super) refuses_clients_until: Duration,
     pub(super) writes: WriteRate,
 }
 
+#[derive(Default)]
+pub(super) struct State {
+    term: u64,
+    /// The highest match index that openraft has been given in this term.
+    passed: u64,
+    /// The highest commit index that was sent to any follower.
+    commit_sent: u64,
+    /// The index of the log's last entry.
+    pub(super) appended: u64,
+    /// The transfers and membership changes in progress.
+    pub(super) revocations: u32,
+    /// The replica is closing, so no client gets a lease.
+    pub(super) refuses_clients: bool,
+    followers: BTreeMap<u64, Follower>,
+    pub(super) shards: BTreeMap<u32, ShardGrants>,
+    /// The shards whose clients may have yet to acknowledge an entry.
+    pub(super) awaited_shards: BTreeSet<u32>,
+}
+
 impl State {
+    /// A shard's record, if the host has ever allowed or suspended its leases.
+    pub(super) fn shard(&mut self, shard: u32) -> Option<&mut ShardGrants> {
+        let grants = self.shards.get_mut(&shard)?;
+        grants.clients.appended = self.appended;
+        Some(grants)
+    }
+
+    /// When each client's lease ends, or has ended.
+    pub(super) fn client_ends(&self) -> impl Iterator<Item = Duration> {
+        self.shards.values().flat_map(|it| it.clients.ends())
+    }
+
     /// When each lease ends, or has ended.
     fn ends(&self) -> impl Iterator<Item = Duration> {
-        let followers = self.followers.values().map(|it| it.until);
-        followers.chain(self.clients.ends())
+        let leases = self.followers.values().flat_map(|it| it.leases.values());
+        leases.map(|it| it.until).chain(self.client_ends())
+    }
+
+    /// The time until the first lease ends whose client keeps `index` from committing.
+    pub(super) fn blocking_clients(
+        &mut self,
+        index: u64,
+        since: Duration,
+        now: Duration,
+    ) -> Option<Duration> {
+        let mut left = None;
+        self.awaited_shards.retain(|shard| {
+            self.shards
+                .get_mut(shard)
+                .is_some_and(|ShardGrants { clients, .. }| {
+                    left = left
+                        .into_iter()
+                        .chain(clients.blocking(index, since, now))
+                        .min();
+                    clients.has_pending()
+                })
+        });
+        left
     }
 
     /// The time until all leases have ended, if any runs.
@@ -65,6 +125,7 @@ impl State {
 /// The read leases that a leader has granted, and the gate that makes commits wait for their
 /// holders.
 ///
+/// A lease covers one shard, and the gate the whole group, because commits are a prefix of the log.
 /// A lease ends when it expires or its holder releases it. A broken connection ends nothing. One
 /// lock orders grants and the gate, so each entry either waits for a holder or is within the
 /// barrier of its grant. `client_grants.rs` has the methods for holders without a replica.
@@ -93,19 +154,8 @@ impl Drop for Revocation<'_> {
 
 impl ReadGrants {
     pub(crate) fn new(world: &World, counters: Arc<Counters>) -> Self {
-        let state = State {
-            version: None,
-            term: 0,
-            passed: 0,
-            commit_sent: 0,
-            revocations: 0,
-            followers: BTreeMap::new(),
-            clients: ClientHolders::new(counters.clone(), world.injected_bugs()),
-            refuses_clients_until: Duration::ZERO,
-            writes: WriteRate::default(),
-        };
         Self {
-            state: Mutex::new(state),
+            state: Mutex::default(),
             changed: Notify::new(),
             invalidated: Notify::new(),
             world: world.clone(),
@@ -119,17 +169,35 @@ impl ReadGrants {
         self.injected_bugs.has(guard)
     }
 
-    /// Sets the module version. Leases granted for another one are not renewed.
-    pub(crate) fn set_version(&self, version: Option<u64>) {
+    /// A shard's record, which is created if need be.
+    pub(super) fn shard_in<'a>(&self, state: &'a mut State, shard: u32) -> &'a mut ShardGrants {
+        state.shards.entry(shard).or_insert_with(|| ShardGrants {
+            version: None,
+            clients: ClientHolders::new(self.counters.clone(), self.injected_bugs),
+            refuses_clients_until: Duration::ZERO,
+            writes: WriteRate::default(),
+        })
+    }
+
+    /// Sets a shard's module version. Leases granted for another one are not renewed.
+    pub(crate) fn set_version(&self, shard: u32, version: Option<u64>) {
         let mut state = self.state.lock();
-        if std::mem::replace(&mut state.version, version) != version {
-            self.revoke_clients(&mut state);
+        let grants = self.shard_in(&mut state, shard);
+        if std::mem::replace(&mut grants.version, version) != version {
+            self.revoke_clients([grants]);
         }
     }
 
-    /// Asks the clients to release their leases now, instead of at their next renewal.
-    pub(super) fn revoke_clients(&self, state: &mut State) {
-        state.clients.revoke();
+    /// Forgets the clients of a removed shard. No entry changes its keys any more.
+    pub(in crate::raft) fn forget_shard(&self, shard: u32) {
+        self.state.lock().shards.remove(&shard);
+        self.changed.notify_waiters();
+        self.invalidated.notify_waiters();
+    }
+
+    /// Asks the shards' clients to release their leases now, instead of at their next renewal.
+    pub(super) fn revoke_clients<'a>(&self, shards: impl IntoIterator<Item = &'a mut ShardGrants>) {
+        shards.into_iter().for_each(|it| it.clients.revoke());
         self.invalidated.notify_waiters();
     }
 
@@ -170,7 +238,7 @@ impl ReadGrants {
                 follower.matching = 0;
                 self.unblock(follower, u64::MAX, follower.until);
                 // All leases ended before this node campaigned.
-                follower.until = Duration::ZERO;
+                follower.end_leases();
             }
         }
         let follower = state.followers.entry(node).or_default();
@@ -220,8 +288,8 @@ impl ReadGrants {
             return None;
         }
         let mut left = None;
-        if !state.clients.is_empty() && self.has(ReadLeaseGuard::Gate) {
-            left = state.clients.blocking(index, since, self.clock.now());
+        if !state.awaited_shards.is_empty() && self.has(ReadLeaseGuard::Gate) {
+            left = state.blocking_clients(index, since, self.clock.now());
         }
         for holder in state
             .followers
@@ -237,7 +305,7 @@ impl ReadGrants {
             let now = self.clock.now();
             if holder.until <= now {
                 self.unblock(holder, u64::MAX, holder.until);
-                holder.until = Duration::ZERO;
+                holder.end_leases();
             } else if self.has(ReadLeaseGuard::Gate) {
                 holder.lateness.blocks(index, since);
                 left = Some(left.unwrap_or(Duration::MAX).min(holder.until - now));
@@ -259,19 +327,27 @@ impl ReadGrants {
         }
     }
 
-    /// Ends a follower's lease, unless a later message has renewed it.
-    pub(crate) fn release(&self, node: u64, number: MessageNumber) {
+    /// Ends a follower's lease on a shard, unless a later message has renewed it.
+    pub(crate) fn release(&self, shard: u32, node: u64, number: MessageNumber) {
         let mut state = self.state.lock();
-        let follower = state.followers.get_mut(&node);
-        let Some(follower) = follower.filter(|it| !it.until.is_zero()) else {
+        let Some(follower) = state.followers.get_mut(&node) else {
             return;
         };
-        if number > follower.granted || !self.has(ReadLeaseGuard::NumberedRelease) {
-            self.unblock(follower, u64::MAX, self.clock.now().min(follower.until));
-            follower.until = Duration::ZERO;
-            drop(state);
-            self.changed.notify_waiters();
+        let is_numbered = self.has(ReadLeaseGuard::NumberedRelease);
+        if (follower.leases.get(&shard)).is_none_or(|it| number <= it.granted && is_numbered) {
+            return;
         }
+        follower.leases.remove(&shard);
+        let now = self.clock.now();
+        match follower.leases.values().map(|it| it.until).max() {
+            Some(until) if until > now => follower.until = until,
+            _ => {
+                self.unblock(follower, u64::MAX, now.min(follower.until));
+                follower.end_leases();
+            }
+        }
+        drop(state);
+        self.changed.notify_waiters();
     }
 
     /// The time until all leases have ended, if any runs. `guard` names the reason for asking.
@@ -294,7 +370,7 @@ impl ReadGrants {
         {
             let mut state = self.state.lock();
             state.revocations += 1;
-            self.revoke_clients(&mut state);
+            self.revoke_clients(state.shards.values_mut());
         }
         let revocation = Revocation(Some(self));
         self.wait_until_over(guard).await;
@@ -312,10 +388,14 @@ impl ReadGrants {
     ) -> Result<(), LeaseObstacle> {
         let mut state = self.state.lock();
         let now = self.clock.now();
-        if state.version != Some(request.version) {
-            return Err(LeaseObstacle::Version);
-        }
-        let follower = state.followers.get(&node).ok_or(LeaseObstacle::Pending)?;
+        let State {
+            shards, followers, ..
+        } = &mut *state;
+        let shard = shards
+            .get_mut(&request.group)
+            .filter(|it| it.version == Some(request.version));
+        let shard = shard.ok_or(LeaseObstacle::Version)?;
+        let follower = followers.get(&node).ok_or(LeaseObstacle::Pending)?;
         let (matching, is_holder) = (follower.matching, follower.until > now);
         let is_selective = !self.injected_bugs.grants_to_laggards;
         if self.has(ReadLeaseGuard::LateRefusal) {
@@ -327,7 +407,11 @@ impl ReadGrants {
             }
         }
         let (reads, rule) = (request.reads_per_second, follower_reads_min);
-        let is_worthwhile = (state.writes).is_outweighed((changes, now), reads, rule, is_holder);
+        let has_shard = follower
+            .leases
+            .get(&request.group)
+            .is_some_and(|it| it.until > now);
+        let is_worthwhile = (shard.writes).is_outweighed((changes, now), reads, rule, has_shard);
         drop(state);
         match is_worthwhile {
             Some(true) if is_holder || !is_selective || keeps_up(matching) => Ok(()),
@@ -348,7 +432,9 @@ impl ReadGrants {
     pub(crate) fn grant(
         &self,
         (node, number): (u64, MessageNumber),
-        term: u64,
+        &LeaseRequest {
+            group: shard, term, ..
+        }: &LeaseRequest,
         applied: u64,
         lease: &Lease,
         stamper: &Stamper,
@@ -364,7 +450,8 @@ impl ReadGrants {
         };
         let until = self.lease_end(own_end, now);
         follower.until = follower.until.max(until);
-        follower.granted = follower.granted.max(number);
+        let held = follower.leases.entry(shard).or_default();
+        (held.until, held.granted) = (held.until.max(until), held.granted.max(number));
         if self.has(ReadLeaseGuard::Announcement) {
             // The follower may have got its state from a snapshot instead of a commit index.
             lease.announce_commit(state.commit_sent.max(applied));

@@ -7,18 +7,24 @@ use raft_kv_journal::JournalError;
 
 use crate::error::io_error;
 use crate::raft::replica::Replica;
+use crate::raft::shard_replica::ShardReplica;
 use crate::raft::snapshot::eviction::catch_up;
 use crate::raft::snapshot::failures::journal_error;
 use crate::raft::snapshot::shard_files::read_whole;
 
 impl Replica {
     /// Stores a piece of the leader's state. `is_first` discards earlier pieces. May block on disk.
-    pub(crate) fn add_to_rebuild(&self, piece: &[u8], is_first: bool) -> Result<(), JournalError> {
-        let before = self.snapshots.copy.lock().take().filter(|_| !is_first);
+    pub(crate) fn add_to_rebuild(
+        &self,
+        shard: &ShardReplica,
+        piece: &[u8],
+        is_first: bool,
+    ) -> Result<(), JournalError> {
+        let before = shard.copy.lock().take().filter(|_| !is_first);
         let writer = match before {
             Some(writer) => Ok(writer),
             None if is_first && self.snapshots.backoff.active_until().is_none() => {
-                self.log.begin_snapshot()
+                shard.chain.log.begin_snapshot()
             }
             None => {
                 let what = "the replica cannot accept the leader's state right now".into();
@@ -29,8 +35,8 @@ impl Replica {
         let writer = writer.inspect_err(|error| {
             self.snapshot_failed(&io_error(error.clone()));
         })?;
-        let mut copy = self.snapshots.copy.lock();
-        if self.shard.as_ref().is_some_and(|it| it.awaits_rebuild()) {
+        let mut copy = shard.copy.lock();
+        if shard.native.awaits_rebuild() {
             *copy = Some(writer);
         }
         Ok(())
@@ -38,8 +44,8 @@ impl Replica {
 
     /// Installs the received state, which the leader had at `index`. On `false`, fetch a newer one.
     /// May block on disk.
-    pub(crate) fn rebuild(&self, index: u64) -> io::Result<bool> {
-        let (Some(shard), Some(writer)) = (&self.shard, self.snapshots.copy.lock().take()) else {
+    pub(crate) fn rebuild(&self, shard: &ShardReplica, index: u64) -> io::Result<bool> {
+        let Some(writer) = shard.copy.lock().take() else {
             return Ok(false);
         };
         let bytes = writer.bytes();
@@ -52,20 +58,20 @@ impl Replica {
             }
             read => read?,
         };
-        let rebuilt = catch_up(&self.log, shard, &mut state, index + 1)
-            .and_then(|replay_remainder| shard.rebuild(index, state, replay_remainder));
+        let rebuilt = catch_up(self, shard, &mut state, index)
+            .and_then(|replay_remainder| shard.native.rebuild(index, state, replay_remainder));
         // Usually a snapshot from the leader has replaced the log.
         Ok(rebuilt.unwrap_or_else(|error| {
-            tracing::info!(group = self.id, %error, "retrying the rebuild from the leader");
+            tracing::info!(group = shard.id, %error, "retrying the rebuild from the leader");
             false
         }))
     }
+}
 
+impl ShardReplica {
     /// Leaves rebuild mode and discards any partial state.
     pub(crate) fn end_rebuild(&self) {
-        if let Some(shard) = &self.shard {
-            shard.end_rebuild();
-        }
-        self.snapshots.copy.lock().take();
+        self.native.end_rebuild();
+        self.copy.lock().take();
     }
 }

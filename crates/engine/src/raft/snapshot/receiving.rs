@@ -12,8 +12,10 @@ use raft_kv_state::IndexBuilder;
 use crate::network::{IncomingPieces, Vote};
 use crate::raft::ids::{vote_in, vote_out};
 use crate::raft::replica::Replica;
-use crate::raft::snapshot::builder::{StoredSnapshot, blocking, finish, log_snapshot};
+use crate::raft::snapshot::builder::StoredSnapshot;
+use crate::raft::snapshot::chain::blocking;
 use crate::raft::snapshot::failures::journal_error;
+use crate::raft::snapshot::manifest::Manifest;
 use crate::raft::snapshot::tracker::{PartialSnapshot, stored_meta};
 use crate::raft::snapshot::wire::{Header, PIECE_HEADER_BYTES, PieceAssembler};
 use crate::raft::state_machine::Raft;
@@ -76,6 +78,9 @@ async fn store(
 async fn begin(replica: &Arc<Replica>, from: u64, header: Header) -> io::Result<(u64, u64)> {
     let Header { number, meta, .. } = header;
     decode_snapshot_meta(meta.clone())?;
+    if replica.shared_shards().is_some() {
+        Manifest::of(meta.clone())?;
+    }
     let mut receiving = replica.snapshots.receiving.lock().await;
     let same = |known: &&mut PartialSnapshot| {
         known.from == from && known.number == number && known.meta == meta
@@ -95,9 +100,8 @@ async fn begin(replica: &Arc<Replica>, from: u64, header: Header) -> io::Result<
         return Err(io::Error::other("this member must apply its backlog first"));
     }
     let attempt = receiving.take().map_or(0, |known| known.attempt) + 1;
-    let log = replica.log.clone();
-    let writer = blocking(move || log.begin_snapshot()).await?;
-    let shard = replica.shard.as_ref();
+    let writer = replica.chain.begin().await?;
+    let shard = replica.single_shard();
     *receiving = Some(PartialSnapshot {
         from,
         number,
@@ -105,7 +109,7 @@ async fn begin(replica: &Arc<Replica>, from: u64, header: Header) -> io::Result<
         attempt,
         offset: 0,
         writer,
-        indexing: shard.map(|it| Box::new(IndexBuilder::new(it.loader()))),
+        indexing: shard.map(|it| Box::new(IndexBuilder::new(it.native.loader()))),
     });
     Ok((attempt, 0))
 }
@@ -135,8 +139,8 @@ async fn indexed(replica: &Replica, known: PartialSnapshot) -> io::Result<Snapsh
     let PartialSnapshot {
         writer, indexing, ..
     } = known;
-    let (shard, bytes) = (replica.shard.as_ref(), writer.bytes());
-    let has_evicted_keys = shard.is_some_and(|it| it.memory.try_reserve(bytes).is_none());
+    let (shard, bytes) = (replica.single_shard(), writer.bytes());
+    let has_evicted_keys = shard.is_some_and(|it| it.native.memory.try_reserve(bytes).is_none());
     let Some(indexing) = indexing.filter(|_| has_evicted_keys && replica.snapshots.is_large(bytes))
     else {
         return Ok(writer);
@@ -166,15 +170,19 @@ async fn end(replica: Arc<Replica>, raft: Raft, attempt: u64, vote: Vote) -> io:
     let meta = match stored {
         Some(stored) => stored,
         None => {
-            finish(&replica, indexed(&replica, known).await?, &sent).await?;
-            log_snapshot(&replica, "received a snapshot");
+            let meta = known.meta.clone();
+            replica
+                .chain
+                .finish(indexed(&replica, known).await?, meta)
+                .await?;
+            replica.chain.report("received a snapshot");
             replica.snapshot_stored();
             sent
         }
     };
     let snapshot = Snapshot {
         meta,
-        snapshot: StoredSnapshot(replica.log.clone()),
+        snapshot: StoredSnapshot::of(&replica),
     };
     let installed = raft.install_full_snapshot(vote_in(vote), snapshot).await;
     let response = installed.map_err(io::Error::other)?;

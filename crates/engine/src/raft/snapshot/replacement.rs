@@ -13,7 +13,7 @@ use crate::error::io_error;
 use crate::limits::LOG_READ_BYTES_MAX;
 use crate::network::Member;
 use crate::raft::members::members_of;
-use crate::raft::snapshot::builder::make_current;
+use crate::raft::snapshot::chain::make_current;
 use crate::raft::snapshot::tracker::stored_meta;
 use crate::raft::storage::codec::{decode_entry, decode_log_id, decode_snapshot_meta};
 use crate::raft::storage::log_store::durable;

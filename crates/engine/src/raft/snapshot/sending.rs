@@ -2,17 +2,21 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use raft_kv_state::PIECE_LENGTH;
+use tokio::time::Instant;
 
 use crate::network::{self, Links, Member};
 use crate::raft::ids::vote_out;
 use crate::raft::replica::Replica;
 use crate::raft::snapshot::builder::StoredSnapshot;
-use crate::raft::snapshot::merged::{MergedSnapshot, open};
+use crate::raft::snapshot::bundle::Bundle;
+use crate::raft::snapshot::merged::MergedSnapshot;
 use crate::raft::snapshot::progress::{ProgressMeter, SnapshotTask};
 use crate::raft::snapshot::shard_files::is_damage;
 use crate::raft::snapshot::wire::{Header, Outcome, PIECE_HEADER_BYTES, put_piece};
@@ -21,6 +25,10 @@ use crate::world;
 
 /// Target size of a snapshot message: three shard pieces, which the transport does not split.
 const SNAPSHOT_MESSAGE_BYTES: usize = 192 * 1024;
+
+/// How long an interrupted transfer of a bundle can resume. Meanwhile, the bundle keeps values in
+/// memory that have since been replaced.
+const BUNDLE_RETENTION: Duration = Duration::from_secs(10);
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, StoredSnapshot>;
 
@@ -42,6 +50,7 @@ impl Outgoing {
             MergedSnapshot::File(_) => bytes / self.stored_bytes as f64,
             // Merged layers are smaller than their files.
             MergedSnapshot::Layers(merged) => merged.progress(),
+            MergedSnapshot::Shards(bundle) => bundle.progress(),
         };
         Ok(piece.inspect(|piece| self.meter.add(piece, done)))
     }
@@ -55,39 +64,74 @@ pub(crate) async fn send(
     vote: &Vote,
     snapshot: Snapshot,
 ) -> io::Result<network::Vote> {
-    let (log, owner) = (snapshot.snapshot.0, replica.clone());
-    let opened = world::blocking(move || {
-        let stored = open(&log)?;
-        Ok((stored.info.clone(), MergedSnapshot::of(&owner, stored)?))
-    });
-    let (info, snapshot) = opened
-        .await?
-        .inspect_err(|error| handle_read_error(replica, error))?;
+    let StoredSnapshot { chain, bundle } = snapshot.snapshot;
+    // Use the opened snapshot's metadata, which may be newer than openraft's.
+    let (number, meta, snapshot) = match &bundle {
+        Some(it) => (
+            it.number,
+            it.encoded_meta.clone(),
+            MergedSnapshot::Shards(Box::new(Bundle::clone(it))),
+        ),
+        None if replica.shared_shards().is_some() => {
+            return Err(io::Error::other("a shard is ahead of the log"));
+        }
+        None => {
+            let owner = replica.clone();
+            let opened = world::blocking(move || {
+                let stored = chain.open()?;
+                Ok((
+                    stored.info.number,
+                    stored.info.meta.clone(),
+                    MergedSnapshot::of(&owner, stored)?,
+                ))
+            });
+            opened
+                .await?
+                .inspect_err(|error| handle_read_error(replica, error))?
+        }
+    };
     let whole = Outgoing {
         snapshot,
-        stored_bytes: info.total_bytes(),
+        stored_bytes: replica.stored_bytes(),
         meter: (replica.snapshots.progress).start(replica.id, SnapshotTask::Send(to.node)),
     };
-    // Use the opened snapshot's metadata, which may be newer than openraft's.
     let header = Header {
         group: replica.id,
         vote: vote_out(vote),
-        number: info.number,
-        meta: info.meta,
+        number,
+        meta,
     };
     let owner = replica.clone();
     let failed = move |error: &io::Error| handle_read_error(&owner, error);
-    let from = Box::new(move |offset| pieces(whole, offset).inspect_err(failed).boxed());
+    let has_begun = Arc::new(AtomicBool::new(false));
+    let begins = has_begun.clone();
+    let from = Box::new(move |offset| {
+        begins.store(true, Ordering::Relaxed);
+        pieces(whole, offset).inspect_err(failed).boxed()
+    });
     let answer = links.snapshot(to, header.encode(), from).await;
+    if let (Err(_), Some(bundle)) = (&answer, bundle)
+        && has_begun.load(Ordering::Relaxed)
+    {
+        world::spawn(retain(replica.clone(), bundle));
+    }
     match Outcome::decode(answer.map_err(io::Error::other)?)? {
         Outcome::Installed(vote) => Ok(vote),
         Outcome::UnknownGroup => Err(io::Error::other("the node does not know the group yet")),
     }
 }
 
+/// Keeps a bundle for the next attempt, if that comes soon.
+async fn retain(replica: Arc<Replica>, bundle: Arc<Bundle>) {
+    *replica.snapshots.interrupted.lock() = Arc::downgrade(&bundle);
+    replica.pause_until(Instant::now() + BUNDLE_RETENTION).await;
+}
+
+/// A bundle is read from the shards' states, which notice their own damage.
 fn handle_read_error(replica: &Replica, error: &io::Error) {
-    if let Some(stored) = replica.log.state().snapshot.filter(|_| is_damage(error)) {
-        replica.snapshot_is_damaged(&stored, error);
+    let is_damaged = is_damage(error) && replica.shared_shards().is_none();
+    if let Some(stored) = replica.chain.stored().filter(|_| is_damaged) {
+        replica.chain.found_damaged(&stored, error);
     }
 }
 

@@ -14,9 +14,10 @@ use raft_kv_state::{
 
 use crate::error::io_error;
 use crate::raft::replica::Replica;
+use crate::raft::shard_replica::ShardReplica;
 use crate::raft::snapshot::failures::journal_error;
 use crate::raft::snapshot::progress::{ProgressMeter, SnapshotTask};
-use crate::shards::{Memory, NativeShard, Reservation};
+use crate::shards::{Memory, Reservation};
 
 /// Gives the state crate random access to a snapshot layer.
 #[derive(Debug)]
@@ -55,18 +56,19 @@ pub(in crate::raft) enum KeyPlacement {
 /// Writes a full snapshot, or an incremental one on top of `below`.
 pub(in crate::raft) fn write_state(
     replica: &Replica,
+    shard: &ShardReplica,
     snapshot: Snapshot,
     below: Option<SnapshotInfo>,
 ) -> Result<SnapshotFileWriter, JournalError> {
     let mut snapshot = snapshot.indexed();
-    let mut writer = replica.log.begin_snapshot()?;
+    let mut writer = shard.chain.log.begin_snapshot()?;
     if let Some(below) = below.filter(|_| snapshot.is_incremental()) {
         writer.set_base(&below);
     }
     let failed = |error: Unreadable| JournalError::Failed {
         what: error.to_string(),
     };
-    let meter = (replica.snapshots.progress).start(replica.id, SnapshotTask::Write);
+    let meter = (replica.snapshots.progress).start(shard.id, SnapshotTask::Write);
     while let Some(piece) = snapshot.next_piece().map_err(failed)? {
         writer.write(&piece)?;
         meter.add(&piece, |_| snapshot.progress());
@@ -82,15 +84,15 @@ pub(in crate::raft) fn write_state(
 /// Loads a state. Hold the returned reservation until the state is installed.
 pub(in crate::raft) fn read_state(
     replica: &Replica,
-    shard: &NativeShard,
+    shard: &ShardReplica,
     OpenSnapshot { info, mut layers }: OpenSnapshot,
     keys: KeyPlacement,
 ) -> io::Result<(Shard, Option<Reservation>)> {
     let mut reservation = (keys != KeyPlacement::OnDisk)
-        .then(|| shard.memory.try_reserve(info.total_bytes()))
+        .then(|| shard.native.memory.try_reserve(info.total_bytes()))
         .flatten();
-    let (mut loader, mut is_indexed) = (shard.loader(), false);
-    let loading = Loading::of(replica, info.total_bytes());
+    let (mut loader, mut is_indexed) = (shard.native.loader(), false);
+    let loading = Loading::of(replica, shard, info.total_bytes());
     for (at, layer) in layers.iter_mut().enumerate() {
         if at > 0 {
             loader = loader.next_layer().map_err(io::Error::other)?;
@@ -109,19 +111,19 @@ pub(in crate::raft) fn read_state(
         return Ok((loader.finish().map_err(io::Error::other)?, reservation));
     }
     let (state, index) = loader.finish_indexed().map_err(io::Error::other)?;
-    replica.log.write_index(&info, &index);
+    shard.chain.log.write_index(&info, &index);
     Ok((state, reservation))
 }
 
 /// Loads a state from a standalone full snapshot file of size `bytes`.
 pub(in crate::raft) fn read_whole(
     replica: &Replica,
-    shard: &NativeShard,
+    shard: &ShardReplica,
     mut file: SnapshotFileReader,
     bytes: u64,
 ) -> io::Result<(Shard, Option<Reservation>)> {
-    let reservation = shard.memory.try_reserve(bytes);
-    let (loader, loading) = (shard.loader(), Loading::of(replica, bytes));
+    let reservation = shard.native.memory.try_reserve(bytes);
+    let (loader, loading) = (shard.native.loader(), Loading::of(replica, shard, bytes));
     let loader = read_layer(shard, loader, &mut file, reservation.is_none(), &loading)?;
     Ok((loader.finish().map_err(io::Error::other)?, reservation))
 }
@@ -133,14 +135,14 @@ struct Loading {
 }
 
 impl Loading {
-    fn of(replica: &Replica, bytes: u64) -> Self {
-        let meter = (replica.snapshots.progress).start(replica.id, SnapshotTask::Load);
+    fn of(replica: &Replica, shard: &ShardReplica, bytes: u64) -> Self {
+        let meter = (replica.snapshots.progress).start(shard.id, SnapshotTask::Load);
         Self { meter, bytes }
     }
 }
 
 fn read_layer(
-    shard: &NativeShard,
+    shard: &ShardReplica,
     mut loader: SnapshotLoader,
     layer: &mut SnapshotFileReader,
     has_evicted_keys: bool,
@@ -157,20 +159,20 @@ fn read_layer(
 }
 
 fn backed_by_file(
-    shard: &NativeShard,
+    shard: &ShardReplica,
     loader: SnapshotLoader,
     layer: &SnapshotFileReader,
 ) -> SnapshotLoader {
     loader.backed_by(Box::new(Pieces {
         file: layer.pieces(PIECE_LENGTH),
-        read_failed: shard.read_failed.clone(),
-        memory: shard.memory.clone(),
+        read_failed: shard.native.read_failed.clone(),
+        memory: shard.native.memory.clone(),
     }))
 }
 
 /// Loads a layer from its index alone, if it has a valid one.
 fn by_index(
-    shard: &NativeShard,
+    shard: &ShardReplica,
     loader: &SnapshotLoader,
     layer: &SnapshotFileReader,
 ) -> Option<SnapshotLoader> {

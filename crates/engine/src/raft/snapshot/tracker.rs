@@ -1,6 +1,7 @@
 //! A replica's snapshot state, and the policy for when to write one.
 
 use std::io;
+use std::sync::Weak;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use raft_kv_state::IndexBuilder;
 
 use crate::limits::SNAPSHOT_LOG_DIVISOR;
 use crate::raft::snapshot::backoff::SnapshotBackoff;
+use crate::raft::snapshot::bundle::Bundle;
 use crate::raft::snapshot::progress::ProgressList;
 use crate::raft::snapshot::scheduler::LogTail;
 use crate::raft::snapshot::upload::SnapshotUpload;
@@ -34,14 +36,6 @@ pub(crate) fn stored_meta(log: &GroupLog) -> io::Result<Option<SnapshotMeta>> {
         .transpose()
 }
 
-fn stored_bytes(log: &GroupLog) -> u64 {
-    log.state().snapshot.map_or(0, |info| info.total_bytes())
-}
-
-fn lowest_number(stored: &SnapshotInfo) -> Option<u64> {
-    stored.layers().next().map(|(number, _)| number)
-}
-
 /// A partially received snapshot, kept across disconnects so that the sender can resume.
 pub(crate) struct PartialSnapshot {
     pub(crate) from: u64,
@@ -52,24 +46,20 @@ pub(crate) struct PartialSnapshot {
     /// Wire bytes written so far.
     pub(crate) offset: u64,
     pub(crate) writer: SnapshotFileWriter,
-    /// Present for native shards.
+    /// Present if the snapshot is that of one native shard.
     pub(crate) indexing: Option<Box<IndexBuilder>>,
 }
 
-/// Tracks a replica's log growth and its in-progress, failed and damaged snapshots.
+/// Tracks a replica's log growth and its in-progress and failed snapshots.
 pub(crate) struct SnapshotTracker {
     pub(crate) upload: SnapshotUpload,
     pub(crate) backoff: SnapshotBackoff,
     pub(crate) progress: ProgressList,
     pub(crate) receiving: tokio::sync::Mutex<Option<PartialSnapshot>>,
-    /// The partially received leader state during a rebuild.
-    pub(in crate::raft) copy: parking_lot::Mutex<Option<SnapshotFileWriter>>,
-    /// Serializes replacement of the current snapshot.
-    pub(in crate::raft) finishing: tokio::sync::Mutex<()>,
-    /// The shard's state is being replaced by one with evicted keys.
+    /// The bundle of the last transfer that failed, while it can resume.
+    pub(in crate::raft) interrupted: parking_lot::Mutex<Weak<Bundle>>,
+    /// A shard's state is being replaced by one with evicted keys.
     pub(in crate::raft) is_evicting: AtomicBool,
-    /// The base layer number of the last snapshot found damaged.
-    damaged: parking_lot::Mutex<Option<u64>>,
     tail: parking_lot::Mutex<LogTail>,
     log_bytes_min: u64,
 }
@@ -82,10 +72,9 @@ impl SnapshotTracker {
             backoff: SnapshotBackoff::default(),
             progress: ProgressList::default(),
             receiving: tokio::sync::Mutex::default(),
-            copy: parking_lot::Mutex::default(),
-            finishing: tokio::sync::Mutex::default(),
+            interrupted: parking_lot::Mutex::default(),
             is_evicting: AtomicBool::new(false),
-            damaged: parking_lot::Mutex::default(),
+
             tail: parking_lot::Mutex::default(),
             log_bytes_min,
         }
@@ -105,30 +94,24 @@ impl SnapshotTracker {
         *self.tail.lock()
     }
 
-    /// Whether log growth or the shard calls for a snapshot, and no backoff is active.
-    pub(in crate::raft) fn is_due(&self, log: &GroupLog, shard: Option<&NativeShard>) -> bool {
+    /// Whether log growth calls for a snapshot, given the size of the stored ones.
+    pub(in crate::raft) fn is_outgrown(&self, stored_bytes: impl FnOnce() -> u64) -> bool {
         let grown = self.tail().bytes;
-        let is_outgrown = || {
-            grown > self.log_bytes_min
-                && grown > stored_bytes(log).saturating_mul(SNAPSHOT_LOG_MULTIPLE)
-        };
-        self.backoff.active_until().is_none()
-            && (shard.is_some_and(NativeShard::wants_snapshot) || is_outgrown())
+        grown > self.log_bytes_min && grown > stored_bytes().saturating_mul(SNAPSHOT_LOG_MULTIPLE)
     }
 
     /// Whether a snapshot for the sake of the replay budget is possible and worth its cost.
-    pub(crate) fn allows_early(&self, log: &GroupLog, shard: Option<&NativeShard>) -> bool {
+    pub(crate) fn allows_early(&self, stored_bytes: u64, shards: &[&NativeShard]) -> bool {
         let grown = self.tail().bytes;
         // A short transfer is over before it needs a snapshot, which its end would invalidate.
-        let defers = |shard: &NativeShard| {
+        let defers = |shard: &&NativeShard| {
             shard.is_loading_keys() || (grown <= self.log_bytes_min && shard.is_receiving_keys())
         };
-        let snapshot = stored_bytes(log);
-        let is_layered = self.is_large(snapshot) && shard.is_some();
+        let is_layered = self.is_large(stored_bytes) && !shards.is_empty();
         let layers = if is_layered { SNAPSHOT_LAYERS_MAX } else { 1 };
-        grown > snapshot / SNAPSHOT_LOG_DIVISOR / layers
+        grown > stored_bytes / SNAPSHOT_LOG_DIVISOR / layers
             && self.backoff.active_until().is_none()
-            && !shard.is_some_and(defers)
+            && !shards.iter().any(defers)
     }
 
     /// Whether a snapshot of this size benefits from an index and incremental layers.
@@ -145,21 +128,9 @@ impl SnapshotTracker {
     ) -> bool {
         let lowest = stored.layers().next().map_or(0, |(_, bytes)| bytes);
         let has_room = (stored.layers().count() as u64) < SNAPSHOT_LAYERS_MAX;
-        let is_sound = *self.damaged.lock() != lowest_number(stored);
+
         let is_compact = stored.total_bytes() < 2 * lowest || shard.info().transfer.is_some();
-        self.is_large(lowest) && has_room && is_sound && is_compact
-    }
-
-    /// Marks all snapshots with this base layer as damaged. Returns `false` if already marked.
-    pub(in crate::raft) fn mark_damaged(&self, stored: &SnapshotInfo) -> bool {
-        let number = lowest_number(stored);
-        std::mem::replace(&mut *self.damaged.lock(), number) != number
-    }
-
-    /// Whether the current snapshot is marked as damaged.
-    pub(in crate::raft) fn is_damaged(&self, log: &GroupLog) -> bool {
-        let damaged = *self.damaged.lock();
-        damaged.is_some() && damaged == log.state().snapshot.as_ref().and_then(lowest_number)
+        self.is_large(lowest) && has_room && is_compact
     }
 
     /// Cancels uploads and retries when the group closes.
@@ -173,7 +144,6 @@ impl SnapshotTracker {
 mod tests {
     use std::sync::Arc;
 
-    use raft_kv_journal::{Journal, JournalOptions, Location};
     use raft_kv_routing::{HASH_SPACE, HashRange};
     use raft_kv_state::{Entry, Section, Step, Transfer};
 
@@ -206,18 +176,9 @@ mod tests {
 
     #[test]
     fn only_a_short_transfer_is_exempt_from_the_replay_budget() {
-        let journal = Journal::open(JournalOptions::new(Location::Memory)).unwrap();
-        let log = journal.group(1);
-        let mut writer = log.begin_snapshot().unwrap();
-        writer
-            .write(&vec![0; SNAPSHOT_LOG_BYTES_MIN as usize])
-            .unwrap();
-        let (sender, stored) = std::sync::mpsc::channel();
-        writer.finish(Bytes::new(), Box::new(move |it| sender.send(it).unwrap()));
-        stored.recv().unwrap().unwrap();
-
         let tracker = SnapshotTracker::new(SNAPSHOT_LOG_BYTES_MIN);
-        let allows = |is_receiving| tracker.allows_early(&log, Some(&shard(is_receiving)));
+        let allows =
+            |is_receiving| tracker.allows_early(SNAPSHOT_LOG_BYTES_MIN, &[&shard(is_receiving)]);
         assert!(!allows(false));
         tracker.applied(SNAPSHOT_LOG_BYTES_MIN, 0);
         assert!(allows(false) && !allows(true));

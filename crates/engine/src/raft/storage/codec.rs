@@ -126,13 +126,18 @@ pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> Bytes {
 }
 
 pub(crate) fn decode_snapshot_meta(mut bytes: Bytes) -> io::Result<SnapshotMeta> {
+    take_snapshot_meta(&mut bytes)
+}
+
+/// Decodes metadata, and leaves what follows it in `bytes`.
+pub(in crate::raft) fn take_snapshot_meta(bytes: &mut Bytes) -> io::Result<SnapshotMeta> {
     let version = bytes.try_get_u8().map_err(|_| damaged("snapshot"))?;
     if version != VERSION && version != META_VERSION {
         return Err(damaged("snapshot"));
     }
-    let last_log_id = get_optional_log_id(&mut bytes)?;
-    let membership_log_id = get_optional_log_id(&mut bytes)?;
-    let membership = get_membership(&mut bytes, version == META_VERSION)?;
+    let last_log_id = get_optional_log_id(bytes)?;
+    let membership_log_id = get_optional_log_id(bytes)?;
+    let membership = get_membership(bytes, version == META_VERSION)?;
     let last_membership = StoredMembership::new(membership_log_id, membership);
     Ok(SnapshotMeta {
         last_log_id,

@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use crate::limits::SNAPSHOT_LOG_DIVISOR;
 use crate::raft::replica::Replica;
 use crate::raft::types::LogId;
-use crate::shards::NativeShard;
 
 /// For responsive followers, a leader retains the larger of this and the snapshot's size.
 const RETAINED_LOG_BYTES_MIN: u64 = 32 * 1024 * 1024;
@@ -18,17 +17,17 @@ impl Replica {
     /// The last entry to purge, given a snapshot up to `last`. Aborts replication to followers that
     /// are too far behind.
     pub(in crate::raft) fn compaction_point(&self, last: Option<LogId>) -> Option<LogId> {
-        if self.shard.as_ref().is_some_and(NativeShard::awaits_rebuild) {
+        if self
+            .all_shards()
+            .iter()
+            .any(|it| it.native.rebuild_needs_log())
+        {
             // The rebuild must replay the log onto the leader's state.
             return None;
         }
         let mut replicated = BTreeMap::new();
         self.notify(|listener| replicated = listener.replicated());
-        let snapshot = self
-            .log
-            .state()
-            .snapshot
-            .map_or(0, |info| info.total_bytes());
+        let snapshot = self.stored_bytes();
         let mut least = last;
         for (node, matching) in replicated
             .into_iter()
@@ -47,6 +46,6 @@ impl Replica {
                 stream.abort();
             }
         }
-        if self.shard.is_some() { least } else { last }
+        if self.shards.is_some() { least } else { last }
     }
 }

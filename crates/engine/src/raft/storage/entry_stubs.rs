@@ -14,7 +14,7 @@ use futures::{Stream, TryStreamExt, stream};
 use openraft::storage::EntryResponder;
 
 use crate::raft::replica::Replica;
-use crate::raft::snapshot::builder::blocking;
+use crate::raft::snapshot::chain::blocking;
 use crate::raft::storage::codec::decode_entry;
 use crate::raft::types::{Commands, Entry, Payload, TypeConfig};
 

@@ -65,18 +65,16 @@ pub(crate) async fn last_log_id(log: &GroupLog) -> io::Result<Option<LogId>> {
     Ok(last.map(|entry| entry.log_id))
 }
 
-/// Marks the keys of an entry for read leases. Returns whether clients hold any.
+/// Marks the keys of an entry for read leases. Returns whether it may have to wait for clients.
 fn mark_keys(replica: &Replica, Entry { log_id, payload }: &Entry) -> bool {
-    let Some(lease) = replica.read_lease() else {
+    let Some(shards) = &replica.shards else {
         return false;
     };
-    let entry = match payload {
-        Payload::Normal(commands) => Some(commands.entry()),
-        Payload::Membership(_) | Payload::Blank => None,
-    };
-    let (id, entry) = (log_id_out(log_id), entry.as_deref());
-    lease.appended((id.term, id.node), id.index, entry);
-    (replica.read_grants).appended(id.index, || lease.changed_hashes(entry))
+    let (id, concerned) = (log_id_out(log_id), shards.concerned_by(payload));
+    shards
+        .leases
+        .appended((id.term, id.node), id.index, &concerned);
+    replica.read_grants.appended(id.index, &concerned)
 }
 
 /// Reports a flush only once the clients with read leases have marked the entries up to `last`. A
@@ -214,11 +212,13 @@ impl LogStore {
         }
     }
 
-    /// Tells the read lease where the log ends after a change other than an append.
+    /// Tells the read leases where the log ends after a change other than an append.
     fn log_replaced(&self, last: Option<LogId>) {
-        if let Some(lease) = self.replica.read_lease() {
+        if let Some(shards) = &self.replica.shards {
             let last = last.as_ref().map(log_id_out).unwrap_or_default();
-            lease.log_replaced((last.term, last.node), last.index);
+            shards
+                .leases
+                .log_replaced((last.term, last.node), last.index, &shards.all());
         }
     }
 }
@@ -324,7 +324,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             has_client_leases |= mark_keys(replica, &entry);
             match &mut entry.payload {
                 // A native shard's commands were ordered before they were executed.
-                Payload::Normal(_) if replica.shard.is_some() => {}
+                Payload::Normal(_) if replica.shards.is_some() => {}
                 Payload::Normal(commands) => last_entries.append(&mut commands.0),
                 Payload::Membership(membership) => {
                     has_members = true;
