@@ -123,7 +123,12 @@ pub fn read_confirmed(process: &Arc<Process>, read: u64, group: u32, key: u32) {
     process.calls.begin_read(read, ReadTarget { group, key });
     let process = process.clone();
     drop(tokio::spawn(async move {
-        if process.engine.read_index(group, read).await.is_err() {
+        if process
+            .engine
+            .read_index(process.group_of(group), read)
+            .await
+            .is_err()
+        {
             process.calls.end_read(read);
         }
     }));

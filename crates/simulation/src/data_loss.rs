@@ -78,8 +78,7 @@ impl Simulation {
     fn is_recovered(&self, group: u32) -> bool {
         self.initial_members(group).into_iter().all(|node_index| {
             let running = self.nodes[node_index].running.as_ref();
-            let seen =
-                running.and_then(|it| it.within(|process| process.engine.inspect(group, u64::MAX)));
+            let seen = running.and_then(|it| it.within(|process| process.inspect(group, u64::MAX)));
             seen.is_some_and(|seen| !seen.in_doubt)
         })
     }

@@ -13,9 +13,10 @@ use crate::clients;
 use crate::facts::Fact;
 use crate::machine::{Machine, commands_of, number, read_u32};
 use crate::native::leader;
-use crate::native::leader_state::Leader;
-use crate::native::{callers, is_native, puts};
+use crate::native::leader_state::{Leader, Role};
+use crate::native::{SHARED_GROUP, callers, is_native, puts};
 use crate::process::Process;
+use crate::shard_churn::add_loaded_shards;
 use crate::trace::hash_of;
 
 /// Bytes of events drained per call.
@@ -62,9 +63,10 @@ pub async fn serve(process: Arc<Process>, waker: Arc<Notify>) {
 
 fn handle_event(process: &Arc<Process>, event: &[u8]) {
     let (kind, group) = (read_u32(event, 4), read_u32(event, 8));
+    let shards = process.shards_of(group);
     match kind {
         1 => apply(process, group, event),
-        2 => leader_changed(process, group, event),
+        2 => shards.for_each(|it| leader_changed(process, it, event)),
         3 => lead(process, group, event),
         4 => write_snapshot(process, group, number(event, 12)),
         5 => {
@@ -84,14 +86,7 @@ fn handle_event(process: &Arc<Process>, event: &[u8]) {
         }
         12 => clients::read_ready(process, number(event, 12)),
         13 => process.bind(group),
-        14 => {
-            process.note(format_args!("group {group}: removed here"));
-            process.groups.machines.lock().remove(&group);
-            process.groups.leaders.lock().remove(&group);
-            process.groups.slots.lock().remove(&group);
-            clients::removed(process, group);
-            process.route_to_peers(group);
-        }
+        14 => shards.for_each(|it| removed(process, it)),
         15 => {
             let results = requests_of(&event[28..]);
             process
@@ -118,13 +113,42 @@ fn handle_event(process: &Arc<Process>, event: &[u8]) {
             puts::invalidate(process, group, event);
             processed(process, group, number(event, 12));
         }
+        26 => {
+            let message = format!("shard {group} has lost its state");
+            process.record(Fact::Violation { message });
+        }
+        31 => shard_added(process, read_u32(event, 12)),
         29 => puts::take_answers(process, &event[16..16 + read_u32(event, 12) as usize]),
         _ => {}
     }
 }
 
+fn removed(process: &Arc<Process>, group: u32) {
+    process.note(format_args!("group {group}: removed here"));
+    process.groups.machines.lock().remove(&group);
+    process.groups.leaders.lock().remove(&group);
+    process.groups.slots.lock().remove(&group);
+    clients::removed(process, group);
+    process.route_to_peers(group);
+}
+
+fn shard_added(process: &Process, shard: u32) {
+    process.note(format_args!("shard {shard} is added"));
+    drop(process.engine.bind_shard(shard));
+    if (process.groups.leaders.lock().get(&shard)).is_some_and(|it| it.role == Role::Leader) {
+        let _ = process.engine.allow_puts(shard, true);
+    }
+}
+
+/// The applied index is the group's, so the event of one shard's part does not advance it.
 fn processed(process: &Process, group: u32, index: u64) {
-    process.groups.processed.lock().insert(group, index);
+    if process.group_of(group) == group {
+        process
+            .groups
+            .processed
+            .lock()
+            .extend(process.shards_of(group).map(|it| (it, index)));
+    }
 }
 
 /// Encodes an entry's results. For this host they are just the commands' request numbers.
@@ -139,10 +163,7 @@ fn requests_of(entry: &[u8]) -> Vec<u8> {
 fn apply(process: &Arc<Process>, group: u32, event: &[u8]) {
     let (index, term, entry) = (number(event, 12), number(event, 20), &event[28..]);
     let commands = commands_of(entry);
-    let known_term = process
-        .engine
-        .inspect(group, u64::MAX)
-        .map_or(term, |it| it.term);
+    let known_term = process.inspect(group, u64::MAX).map_or(term, |it| it.term);
     let hash = hash_of(entry);
     let chain = {
         let mut machines = process.groups.machines.lock();
@@ -224,13 +245,17 @@ fn lead(process: &Arc<Process>, group: u32, event: &[u8]) {
         group,
         term,
     });
-    if is_native(group) && !process.groups.leaders.lock().contains_key(&group) {
+    let shards = process.shards_of(group);
+    if is_native(group) && !process.groups.leaders.lock().contains_key(shards.start()) {
         // The group is not bound yet. The engine catches up another node and transfers leadership.
         return;
     }
     process.engine.host_ready(group, term);
+    if group == SHARED_GROUP {
+        add_loaded_shards(process);
+    }
     if is_native(group) {
-        leader::handle_event(process, group, event);
+        shards.for_each(|it| leader::handle_event(process, it, event));
     }
 }
 
@@ -289,19 +314,28 @@ impl Process {
             }
             process.attach(group);
             match process.engine.bind_group(group).await {
-                Ok(slot) => drop(process.groups.slots.lock().insert(group, slot)),
+                Ok(slot) => process.bound(group, slot),
                 Err(error) => process.note(format_args!("group {group}: not bound: {error}")),
             }
         };
         drop(tokio::spawn(binding.boxed()));
     }
 
-    /// Creates the leader state for a native shard. Must precede the shard's first event.
+    /// Records the lease slot of a group that has been bound.
+    pub fn bound(&self, group: u32, slot: u32) {
+        self.groups
+            .slots
+            .lock()
+            .extend(self.shards_of(group).map(|it| (it, slot)));
+    }
+
+    /// Creates the leader state for a group's native shards. Must precede their first event.
     pub fn attach(&self, group: u32) {
-        if is_native(group) {
-            let leader = Leader::of(group);
-            self.groups.leaders.lock().insert(group, leader);
-        }
+        let shards = self.shards_of(group).filter(|it| is_native(*it));
+        self.groups
+            .leaders
+            .lock()
+            .extend(shards.map(|it| (it, Leader::of(it))));
     }
 
     /// Routes commands for a group without a local replica to the other nodes.

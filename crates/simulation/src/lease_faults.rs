@@ -251,9 +251,11 @@ impl Simulation {
         self.within(node_index, |process| {
             let process = process.clone();
             drop(tokio::spawn(async move {
-                if process.groups.slots.lock().remove(&GROUP).is_some() {
-                    drop(process.engine.close_group(GROUP).await);
-                    process.bind(GROUP);
+                let group = process.group_of(GROUP);
+                let unbind = |shard| process.groups.slots.lock().remove(&shard);
+                if process.shards_of(group).filter_map(unbind).count() > 0 {
+                    drop(process.engine.close_group(group).await);
+                    process.bind(group);
                 }
             }));
         });
@@ -272,7 +274,7 @@ impl Simulation {
     fn shrink_to_leader(&mut self, roles: Roles) -> Result<(), String> {
         let last_index = |it: &Self| {
             let running = it.nodes[roles.leader].running.as_ref()?;
-            let seen = running.within(|process| process.engine.inspect(GROUP, 0))?;
+            let seen = running.within(|process| process.inspect(GROUP, 0))?;
             seen.entries.last().map(|entry| entry.index)
         };
         self.stop_writes()?;

@@ -27,9 +27,10 @@ mod peers;
 mod phases;
 mod plan;
 mod process;
+mod shard_churn;
 mod simulation;
 mod trace;
 
 pub use plan::{Plan, Trap};
-pub use raft_kv_engine::{PutGuard, ReadLeaseGuard};
+pub use raft_kv_engine::{PutGuard, ReadLeaseGuard, SharingGuard};
 pub use simulation::{Outcome, Report, simulate};

@@ -44,6 +44,7 @@ fn parse() -> Result<Arguments, String> {
             "--all" => Some(&mut arguments.all),
             "--guarded" => Some(&mut arguments.plan.guarded),
             "--pairs" => Some(&mut arguments.plan.pairs),
+            "--shared" => Some(&mut arguments.plan.shared),
             "--volatile" | "--passes" => Some(&mut arguments.plan.volatile),
             _ => None,
         };
@@ -87,6 +88,9 @@ fn repro_command(arguments: &Arguments, plan: Plan) -> String {
     }
     if plan.guarded {
         command += " --guarded";
+    }
+    if plan.shared {
+        command += " --shared";
     }
     if plan.volatile {
         command += " --volatile";

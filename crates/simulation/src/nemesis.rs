@@ -28,7 +28,7 @@ impl Simulation {
     pub fn inject_fault(&mut self) -> Result<(), String> {
         self.record_isolation();
         let weights = self.conditions.weights;
-        let kinds: [(u32, Fault); 19] = [
+        let kinds: [(u32, Fault); 20] = [
             (weights.kill, Simulation::kill_random),
             (weights.power_cut, Simulation::cut_power_random),
             (weights.pause, Simulation::pause_random),
@@ -51,6 +51,7 @@ impl Simulation {
                 weights.challenge_read_lease,
                 Simulation::challenge_read_lease,
             ),
+            (weights.churn_shards, Simulation::churn_shards),
         ];
         let total: u32 = kinds.iter().map(|(weight, _)| weight).sum();
         let mut draw = self.random.random_range(0..total);
@@ -264,7 +265,7 @@ impl Simulation {
 
     fn newest_term(&self, group: u32) -> Option<u64> {
         let terms = self.active().filter_map(|(_, running)| {
-            let seen = running.within(|process| process.engine.inspect(group, u64::MAX));
+            let seen = running.within(|process| process.inspect(group, u64::MAX));
             seen.map(|seen| seen.term)
         });
         terms.max()
@@ -275,7 +276,7 @@ impl Simulation {
         let leads = |node_index: &NodeIndex| {
             let running = self.nodes[*node_index].running.as_ref();
             running.is_some_and(|it| {
-                it.within(|process| process.engine.inspect(group, u64::MAX))
+                it.within(|process| process.inspect(group, u64::MAX))
                     .is_some_and(|seen| seen.leads.is_some())
             })
         };
@@ -407,7 +408,7 @@ impl Simulation {
 
 /// Whether this process considers itself the leader of the group.
 pub fn leads(process: &Arc<Process>, group: u32) -> bool {
-    let seen = process.engine.inspect(group, u64::MAX);
+    let seen = process.inspect(group, u64::MAX);
     seen.is_some_and(|seen| seen.leads.is_some())
 }
 
@@ -418,7 +419,10 @@ pub fn transfer_leadership(process: &Arc<Process>, group: u32, to: NodeIndex) {
     };
     let process = process.clone();
     drop(tokio::spawn(async move {
-        let moved = process.engine.transfer_leader(group, member.node).await;
+        let moved = process
+            .engine
+            .transfer_leader(process.group_of(group), member.node)
+            .await;
         process.note(format_args!(
             "group {group}: leadership transfer: {moved:?}"
         ));
@@ -492,7 +496,7 @@ async fn change(
     group: u32,
     node_indexes: Vec<NodeIndex>,
 ) -> Result<BTreeSet<u64>, EngineError> {
-    let engine = &process.engine;
+    let (engine, group) = (&process.engine, process.group_of(group));
     let known = engine.group_status(group).await?.members;
     let wanted = node_indexes
         .iter()

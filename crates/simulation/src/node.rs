@@ -93,9 +93,12 @@ impl ProcessHandle {
                 if is_native(group) {
                     engine_routes(&process.engine, group)?;
                 }
-                if stored.contains(&group) {
-                    process.bind_after(group, common.opens_after);
-                } else if boot > 1 {
+                let own = process.group_of(group);
+                if stored.contains(&own) && *process.shards_of(own).start() == group {
+                    process.bind_after(own, common.opens_after);
+                }
+                // A replica of a shared group may have yet to learn of the shard.
+                if own != group || (boot > 1 && !stored.contains(&group)) {
                     process.route_to_peers(group);
                 }
             }

@@ -49,14 +49,25 @@ impl Simulation {
     /// The initial members of a group.
     pub fn initial_members(&self, group: u32) -> Vec<NodeIndex> {
         let nodes = self.nodes.len();
-        let first = group as usize % nodes;
+        let first = if self.conditions.shared {
+            group.min(2)
+        } else {
+            group
+        } as usize
+            % nodes;
         (0..3).map(|step| (first + step) % nodes).collect()
     }
 
     fn bootstrap(&mut self) -> Result<(), String> {
         self.tick()?;
         let volatile = self.conditions.volatile;
-        for group in 1..=self.conditions.groups {
+        // The first native shard stands for its shared group.
+        let created = if self.conditions.shared {
+            2
+        } else {
+            self.conditions.groups
+        };
+        for group in 1..=created {
             let initial_members = self.initial_members(group);
             for node_index in 0..self.nodes.len() {
                 if initial_members[0] == node_index {
@@ -67,12 +78,11 @@ impl Simulation {
                         let process = process.clone();
                         drop(tokio::spawn(async move {
                             let engine = &process.engine;
+                            let group = process.group_of(group);
                             let descriptor = descriptor(group, volatile);
                             process.attach(group);
                             match engine.create_group_with(group, descriptor, members).await {
-                                Ok(slot) => {
-                                    process.groups.slots.lock().insert(group, slot);
-                                }
+                                Ok(slot) => process.bound(group, slot),
                                 Err(error) => {
                                     process.note(format_args!("bootstrap failed: {error}"));
                                 }
@@ -159,6 +169,7 @@ impl Simulation {
             }
             self.run_for(RETRY_INTERVAL)?;
         }
+        self.check_removed_shards()?;
         (1..=self.conditions.groups).try_for_each(|group| self.check_final_state(group))
     }
 
@@ -167,7 +178,7 @@ impl Simulation {
         let states = |group: u32| {
             let members = self.active().filter(|(_, running)| {
                 let slots = running.process.groups.slots.lock();
-                slots.contains_key(&group)
+                slots.contains_key(&group.min(self.conditions.groups))
             });
             let mut states = States::new();
             for (node_index, running) in members {
@@ -177,7 +188,9 @@ impl Simulation {
             }
             (group, states)
         };
-        let mut groups = (1..=self.conditions.groups).map(states);
+        let mut groups = (1..=self.conditions.groups)
+            .chain(self.churn.shards())
+            .map(states);
         groups.find(|(_, states)| states.len() > 1)
     }
 

@@ -1,7 +1,7 @@
 //! The configuration of a run. Cluster size, timing and fault mix all vary with the seed, so
 //! different runs stress different parts of the engine.
 
-use raft_kv_engine::{InjectedBugs, PutGuard, ReadLeaseGuard as Lease};
+use raft_kv_engine::{InjectedBugs, PutGuard, ReadLeaseGuard as Lease, SharingGuard};
 use raft_kv_state::Guard;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -41,11 +41,13 @@ pub enum Trap {
     ClientLacks(Lease),
     /// Puts work without one of their guards.
     PutsLack(PutGuard),
+    /// Shared groups work without one of their guards.
+    SharingLacks(SharingGuard),
 }
 
 impl Trap {
     /// Every trap, with its command-line name.
-    pub const ALL: [(&'static str, Trap); 50] = [
+    pub const ALL: [(&'static str, Trap); 52] = [
         ("forgets-vote-lease", Trap::ForgetsVoteLease),
         ("keeps-lease-at-transfer", Trap::KeepsLeaseAtTransfer),
         ("removes-leader", Trap::RemovesLeader),
@@ -135,6 +137,14 @@ impl Trap {
             "puts-no-announcement",
             Trap::PutsLack(PutGuard::Announcement),
         ),
+        (
+            "compacts-unsaved",
+            Trap::SharingLacks(SharingGuard::AllSaved),
+        ),
+        (
+            "no-tombstones",
+            Trap::SharingLacks(SharingGuard::Tombstones),
+        ),
     ];
 
     /// The engine flags that enable this trap.
@@ -150,6 +160,7 @@ impl Trap {
             Trap::TrustsForgetful => traps.votes_while_in_doubt = true,
             Trap::Lacks(guard) | Trap::ClientLacks(guard) => traps.missing_guard = Some(guard),
             Trap::PutsLack(guard) => traps.missing_put_guard = Some(guard),
+            Trap::SharingLacks(guard) => traps.missing_sharing_guard = Some(guard),
             // These are implemented in the host or in the state crate.
             Trap::OpensLate | Trap::ForgetsResults | Trap::IgnoresVersions | Trap::ExpiresEarly => {
             }
@@ -195,6 +206,10 @@ impl Trap {
                 (weights.transfer, weights.heal_network) = (2, 3);
                 (conditions.has_puts, conditions.groups) = (true, 2);
             }
+            Trap::SharingLacks(_) => {
+                (weights.kill, weights.churn_shards) = (1, 1);
+                conditions.memory_bytes = 1;
+            }
             Trap::Lacks(guard) => conditions.aim_at(guard),
             Trap::ClientLacks(guard) => {
                 conditions.aim_at(guard);
@@ -217,6 +232,8 @@ pub struct Plan {
     pub pairs: bool,
     /// Whether native shards lose their data when their process stops.
     pub volatile: bool,
+    /// Whether the native shards share one group, whatever the seed.
+    pub shared: bool,
     /// The bug to inject.
     pub trap: Option<Trap>,
     /// Whether this is a control run: it uses the trap's fault mix but keeps the safeguard.
@@ -235,6 +252,7 @@ impl Plan {
             steps: 40,
             pairs: false,
             volatile: false,
+            shared: false,
             trap: None,
             guarded: false,
             printed: false,
@@ -269,6 +287,7 @@ pub(crate) struct Weights {
     pub rebuild: u32,
     pub restart_volatile: u32,
     pub challenge_read_lease: u32,
+    pub churn_shards: u32,
 }
 
 /// The parameters derived from a plan and its seed.
@@ -292,6 +311,8 @@ pub(crate) struct Conditions {
     pub memory_bytes: u64,
     /// Whether native shards lose their data when their process stops.
     pub volatile: bool,
+    /// Whether native shards share one group.
+    pub shared: bool,
     /// Whether native shards grant read leases.
     pub has_read_leases: bool,
     /// Whether followers ask for them.
@@ -424,6 +445,7 @@ impl Conditions {
             rebuild: 4,
             restart_volatile: 0,
             challenge_read_lease: if has_read_leases { 12 } else { 0 },
+            churn_shards: 0,
         };
         let mut one_of = |choices: [u64; 4]| choices[random.random_range(0..4)];
         let network_profile = NetworkProfile {
@@ -452,6 +474,7 @@ impl Conditions {
             // Even seeds get too little memory for a single key, which forces eviction.
             memory_bytes: [1, u64::MAX][plan.seed as usize % 2],
             volatile: false,
+            shared: false,
             has_read_leases,
             has_follower_leases: has_read_leases,
             has_client_leases: has_read_leases && !plan.seed.is_multiple_of(5),
@@ -460,17 +483,30 @@ impl Conditions {
             abandons_proposals: false,
             has_puts: plan.trap.is_none() && [1, 4].contains(&(plan.seed % 7)),
         };
+        conditions.apply(plan);
+        conditions
+    }
+
+    /// Narrows the seed's parameters to what the plan asks for.
+    fn apply(&mut self, plan: &Plan) {
+        let draws = |what: &str, one_in| {
+            plan.trap.is_none() && hash_of((plan.seed, what)).is_multiple_of(one_in)
+        };
         if plan.pairs {
-            conditions.weights = Weights::default();
-            conditions.weights.fail_minority = 1;
-        } else if plan.volatile
-            || plan.trap.is_none() && hash_of((plan.seed, "passes")).is_multiple_of(8)
-        {
-            conditions.make_volatile();
+            self.weights = Weights::default();
+            self.weights.fail_minority = 1;
+        } else if plan.volatile || (draws("passes", 8) && !plan.shared) {
+            self.make_volatile();
         }
         if let Some(trap) = plan.trap {
-            trap.select_faults(&mut conditions);
+            trap.select_faults(self);
         }
-        conditions
+        let is_aimed = matches!(plan.trap, Some(Trap::SharingLacks(_)));
+        if !self.volatile && (plan.shared || is_aimed || draws("shared", 3)) {
+            (self.shared, self.groups) = (true, self.groups + 1);
+            if plan.trap.is_none() && !plan.pairs {
+                self.weights.churn_shards = 8;
+            }
+        }
     }
 }

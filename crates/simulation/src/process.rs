@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft_kv_engine::network::Member;
-use raft_kv_engine::{Engine, InjectedBugs};
+use raft_kv_engine::{Engine, InjectedBugs, Inspection};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
@@ -19,7 +20,7 @@ use crate::facts::{Fact, SharedFacts};
 use crate::groups::Groups;
 use crate::machine::Machine;
 use crate::native::key_queues::KeyQueues;
-use crate::native::{self, is_native};
+use crate::native::{self, SHARED_GROUP, is_native};
 use crate::network::{Network, NodeIndex, Sent};
 use crate::trace::{Trace, hash_of};
 
@@ -91,6 +92,8 @@ pub struct ProcessConfig {
     pub memory_bytes: u64,
     /// Whether native shards lose their data when the process stops.
     pub volatile: bool,
+    /// Whether native shards share one group.
+    pub shared: bool,
     pub has_read_leases: bool,
     pub has_follower_leases: bool,
     pub abandons_proposals: bool,
@@ -112,6 +115,8 @@ pub struct Process {
     pub has_read_leases: bool,
     pub has_follower_leases: bool,
     pub abandons_proposals: bool,
+    /// The native shards with client load, if they share [`SHARED_GROUP`].
+    shared_shards: Option<RangeInclusive<u32>>,
     common: Common,
     host_delay_max: Time,
     random: Mutex<StdRng>,
@@ -134,6 +139,7 @@ impl Process {
             has_read_leases: config.has_read_leases,
             has_follower_leases: config.has_follower_leases,
             abandons_proposals: config.abandons_proposals,
+            shared_shards: config.shared.then_some(2..=config.groups),
             common: common.clone(),
             host_delay_max: config.host_delay_max,
             random: Mutex::new(StdRng::seed_from_u64(hash_of((config.seed, "host")))),
@@ -156,6 +162,25 @@ impl Process {
             .trace
             .lock()
             .add(time, format_args!("{node_index}: {message}"));
+    }
+
+    /// The Raft group of a shard. Any other id is its own group's.
+    pub fn group_of(&self, id: u32) -> u32 {
+        if self.shared_shards.is_some() && is_native(id) {
+            SHARED_GROUP
+        } else {
+            id
+        }
+    }
+
+    /// The shards with client load in a Raft group, or else the group itself.
+    pub fn shards_of(&self, group: u32) -> RangeInclusive<u32> {
+        (self.shared_shards.clone().filter(|_| group == SHARED_GROUP)).unwrap_or(group..=group)
+    }
+
+    /// The Raft state of a group, or of a shard's group.
+    pub fn inspect(&self, id: u32, from: u64) -> Option<Inspection> {
+        self.engine.inspect(self.group_of(id), from)
     }
 
     /// The state of the local replica of a group of either kind.

@@ -20,6 +20,7 @@ use crate::network::{LATENCY_MIN, Network, NodeIndex};
 use crate::node::ProcessHandle;
 use crate::plan::{CLOCK_DRIFT_PPM_MAX, Conditions, Plan, Trap};
 use crate::process::{Common, Process, ProcessConfig};
+use crate::shard_churn::Churn;
 use crate::trace::{Trace, hash_of};
 
 /// The sampling interval for short logs. A sample reads every entry, so longer logs are sampled
@@ -103,6 +104,7 @@ pub(crate) struct Simulation {
     /// A node whose host is not told of the leader.
     pub misinformed: Option<NodeIndex>,
     pub ops: u64,
+    pub churn: Churn,
     pub counts: [u64; 6],
     /// The longest outage despite a healthy majority.
     pub outage_max: Time,
@@ -138,6 +140,7 @@ impl Simulation {
             has_load: false,
             misinformed: None,
             ops: 0,
+            churn: Churn::default(),
             counts: [0; 6],
             outage_max: 0,
             invariants: all(),
@@ -189,6 +192,7 @@ impl Simulation {
             snapshot_log_bytes_min: conditions.snapshot_log_bytes_min,
             memory_bytes: conditions.memory_bytes,
             volatile: conditions.volatile,
+            shared: conditions.shared,
             has_read_leases: conditions.has_read_leases,
             has_follower_leases: conditions.has_follower_leases,
             abandons_proposals: conditions.abandons_proposals,
@@ -393,7 +397,7 @@ impl Simulation {
 }
 
 fn sample_log(node_index: NodeIndex, running: &ProcessHandle, group: u32) -> Option<Log> {
-    let seen = running.within(|process| process.engine.inspect(group, 0))?;
+    let seen = running.within(|process| process.inspect(group, 0))?;
     let entries = seen.entries.iter().map(|entry| LogEntry {
         index: entry.index,
         leader: (entry.term, entry.leader),

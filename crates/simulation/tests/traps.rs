@@ -5,7 +5,7 @@
 
 use std::io::Write;
 
-use raft_kv_simulation::{Outcome, Plan, PutGuard, ReadLeaseGuard, Trap, simulate};
+use raft_kv_simulation::{Outcome, Plan, PutGuard, ReadLeaseGuard, SharingGuard, Trap, simulate};
 
 /// Lines of `SEED TRAP`. The last one for a trap counts.
 const STORED_SEEDS: &str = "tests/trap-seeds.txt";
@@ -115,6 +115,24 @@ fn detects_duplicate_execution() {
 #[test]
 fn detects_mutation_based_on_stale_version() {
     assert_detected(Trap::IgnoresVersions, STEPS, &["linearizable"]);
+}
+
+#[test]
+fn detects_compaction_past_an_unsaved_shard() {
+    assert_detected(
+        Trap::SharingLacks(SharingGuard::AllSaved),
+        STEPS,
+        &["has lost its state"],
+    );
+}
+
+#[test]
+fn detects_return_of_a_removed_shard() {
+    assert_detected(
+        Trap::SharingLacks(SharingGuard::Tombstones),
+        STEPS,
+        &["which was removed", "replicas equal"],
+    );
 }
 
 #[test]

@@ -118,7 +118,7 @@ pub fn answer(process: &Process, read: u64, (length, last): Found, path: ReadPat
 
 /// Records the horizon of a running lease.
 pub fn record_horizon(process: &Process, group: u32, memory: &ReadLeaseMemory) {
-    if let Some(seen) = process.engine.inspect(group, u64::MAX) {
+    if let Some(seen) = process.inspect(group, u64::MAX) {
         process.record(Fact::Horizon {
             group,
             term: seen.term,
@@ -129,10 +129,7 @@ pub fn record_horizon(process: &Process, group: u32, memory: &ReadLeaseMemory) {
 
 /// Records the time that a query on the leader would see.
 pub fn record_time(process: &Process, group: u32) {
-    let term = process
-        .engine
-        .inspect(group, u64::MAX)
-        .and_then(|it| it.leads);
+    let term = process.inspect(group, u64::MAX).and_then(|it| it.leads);
     if let (Some(term), Some(time_ms)) = (term, process.engine.group_time_ms(group)) {
         process.record(Fact::ShardTime {
             group,

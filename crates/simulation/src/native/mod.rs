@@ -1,4 +1,4 @@
-//! Native shards: groups whose state lives in the engine. Each is the only shard of its keyspace.
+//! Native shards, whose state lives in the engine. Each is the only shard of its keyspace.
 //! The leader's host executes commands, and all replicas apply the resulting mutations.
 
 mod apply_result;
@@ -27,6 +27,10 @@ pub const KEYSPACE: &str = "model";
 const DURABLE_TAG: u8 = 1;
 const VOLATILE_TAG: u8 = 2;
 
+/// The id and the descriptor of the group that all native shards share in some runs.
+pub const SHARED_GROUP: u32 = 100;
+const SHARED_TAG: u8 = 3;
+
 /// The bit that distinguishes a shadow key from its client key.
 const SHADOW_BIT: u32 = 1 << 31;
 
@@ -54,6 +58,9 @@ pub fn descriptor(group: u32, volatile: bool) -> Bytes {
     let name = KEYSPACE.as_bytes();
     if !is_native(group) {
         return Bytes::from_static(name);
+    }
+    if group == SHARED_GROUP {
+        return Bytes::from_static(&[SHARED_TAG]);
     }
     let mut bytes = vec![if volatile { VOLATILE_TAG } else { DURABLE_TAG }];
     bytes.extend(HashRange::FULL.start().to_le_bytes());
