@@ -162,11 +162,10 @@ export class KeyspaceUpgrades {
 
   /** The view of a keyspace's shards on this member. */
   forShards(name: string): ClusterUpgrades {
-    const holds = (id: string, members: readonly MemberUpgrade[]) => {
+    const seemsVerified = (id: string) => {
       const keyspace = this.entry(name);
-      return sharedUpgrade(members) === id && !!keyspace && this.isVerified(keyspace, members);
+      return sharedUpgrade(this.members(name)) === id && !!keyspace && this.isVerified(keyspace);
     };
-    const seemsVerified = (id: string) => holds(id, this.members(name));
     /** The keyspace, if it has an index that this member's module does not declare. */
     const dropping = (number: number) => {
       const [keyspace, index] = this.indexOf(name, number) ?? [];
@@ -174,8 +173,6 @@ export class KeyspaceUpgrades {
     };
     return {
       seemsVerified,
-      isVerified: async (id) =>
-        seemsVerified(id) && holds(id, await this.latestMembers(name).catch(() => [])),
       mayConvert: async (id) =>
         sharedUpgrade(this.members(name)) === id &&
         (!seemsVerified(id) || this.set(name, { verified: null })),

@@ -8,6 +8,10 @@ export const HEAD_BYTES = 17;
 export const VALUE_HEAD_BYTES = 12;
 /** The log index and the next hash, before the items of a page. */
 export const PAGE_HEAD_BYTES = 12;
+/** The status, the next log index and the hash range, before the items of a batch of changes. */
+const BATCH_HEAD_BYTES = 17;
+/** The statuses of a batch whose changes are no longer retained, and of one that ends inside an entry. */
+const [GONE, PARTIAL] = [1, 2];
 
 /** The offset after an item. */
 export function endOfItem(view: DataView, start: number): number {
@@ -56,4 +60,39 @@ export function* recordsOfPage(
 /** The hash at which the page after a result of `currentRecords` starts. */
 export function nextHashOfPage(page: Buffer): number {
   return page.readUInt32LE(PAGE_HEAD_BYTES - 4);
+}
+
+/** A result of the engine's `changes`, reduced to the values that were written. */
+export interface WrittenValues {
+  /** `null` if changes are missing, or a range has moved. */
+  readonly values: readonly { readonly hash: number; readonly stored: Uint8Array }[] | null;
+  /** The `after` and `known` with which to read on. */
+  readonly next: number;
+  readonly known: number;
+  /** The shard's range, unless more changes follow. */
+  readonly start: number;
+  readonly end: number;
+}
+
+/** Decodes a result of the engine's `changes`. */
+export function writtenValuesOf(batch: Uint8Array): WrittenValues {
+  const view = new DataView(batch.buffer, batch.byteOffset, batch.byteLength);
+  const status = view.getUint8(0);
+  const head = {
+    next: view.getFloat64(1, true),
+    known: 0,
+    start: view.getUint32(9, true),
+    end: view.getUint32(13, true),
+  };
+  const values: { hash: number; stored: Uint8Array }[] = [];
+  for (let at = BATCH_HEAD_BYTES; at < batch.length; at = endOfItem(view, at)) {
+    if (view.getUint8(at) !== CHANGED) return { ...head, values: null };
+    if (status === PARTIAL) head.known = view.getFloat64(at + HEAD_BYTES - 8, true);
+    const keyStart = at + HEAD_BYTES + 8;
+    const after = endOfValue(view, keyStart + view.getUint32(keyStart - 4, true));
+    if (view.getUint8(after) !== 1) continue;
+    const stored = batch.subarray(after + 1 + VALUE_HEAD_BYTES, endOfValue(view, after));
+    values.push({ hash: view.getUint32(at + HEAD_BYTES, true), stored });
+  }
+  return { ...head, values: status === GONE ? null : values };
 }

@@ -5,13 +5,13 @@ import { scheduler } from "../../base/flow/scheduler.ts";
 import type { StoredIndex } from "../../base/indexes/definition.ts";
 import { HASH_END } from "../../base/limits.ts";
 import { nextHashOfPage, recordsOfPage } from "../../replica/addon/feed-layout.ts";
-import type { MaybePromise } from "../../replica/addon/pages.ts";
 import { readStored } from "../module/alarms.ts";
 import type { ModelUpgrade } from "../module/module.ts";
 import { TermConverter, UNCONVERTIBLE } from "../module/term-converter.ts";
 import type { UpgradeStamp } from "../protocol/requests.ts";
 import type { HashRange } from "../protocol/status.ts";
 import type { ClusterUpgrades } from "./shard-context.ts";
+import { type ScannedReplica, StandbyScan } from "./standby-scan.ts";
 import type { KeyRewriter, OutdatedKey } from "./write/key-rewriter.ts";
 
 /** Bounds the time that one step spends on the event loop. */
@@ -29,12 +29,10 @@ const AGREEMENT_POLLS = 10;
 let lastTurn: Promise<void> = Promise.resolve();
 
 /** The dependencies of `IndexCoverage`. */
-export interface IndexCoverageContext {
+export interface IndexCoverageContext extends ScannedReplica {
   readonly cluster: ClusterUpgrades;
   readonly rewriter: Pick<KeyRewriter, "rewrite">;
   range(): HashRange;
-  /** The engine's `currentRecords`. */
-  records(from: number, bytes: number): MaybePromise<Buffer | null>;
   /** Waits for the writes that have begun. Resolves to `false` if it must be called again. */
   drain(): Promise<boolean>;
   failed(error: unknown): void;
@@ -47,8 +45,6 @@ interface Progress {
   below: number;
   /** Whether such a value has been found. */
   isAffected: boolean;
-  /** Whether the directory vouches for the values from `below` on. */
-  isTrusted: boolean;
 }
 
 /** The findings of one page. */
@@ -62,7 +58,7 @@ interface Page {
 /**
  * A leader reads its values once and converts those whose terms differ. Everything that it writes
  * itself is converted already, so the result holds until another leader or module takes over, or a
- * range arrives. Nothing here is replicated.
+ * range arrives. Nothing here is replicated: a new leader continues from its own `StandbyScan`.
  */
 export class IndexCoverage {
   /** `null` unless the module has `upgrade` and the keyspace has indexes. */
@@ -74,6 +70,9 @@ export class IndexCoverage {
   private indexes: readonly StoredIndex[] = [];
   private progress = new Map<number, Progress>();
   private isLeading = false;
+  private isClosed = false;
+  /** A follower's scan with the current converter. */
+  private standby: StandbyScan | null = null;
   /** Incremented to end the steps in flight. */
   private generation = 0;
 
@@ -94,9 +93,10 @@ export class IndexCoverage {
   coveredBelow(index: number): number {
     const { upgrade } = this;
     if (upgrade === undefined) return HASH_END;
-    if (!this.isLeading) return this.context.cluster.seemsVerified(upgrade.id) ? HASH_END : 0;
-    const progress = this.progress.get(index);
-    return progress?.isTrusted ? HASH_END : (progress?.below ?? 0);
+    if (this.isLeading) return this.progress.get(index)?.below ?? 0;
+    return this.standby?.isComplete && this.context.cluster.seemsVerified(upgrade.id)
+      ? HASH_END
+      : 0;
   }
 
   /** Whether an index waits for values to be converted. */
@@ -118,11 +118,12 @@ export class IndexCoverage {
     if (isSameCode && numbers(indexes) === numbers(this.indexes)) return;
     [this.upgrade, this.indexes] = [upgrade, indexes];
     this.converter = upgrade && indexes.length > 0 ? new TermConverter(upgrade, indexes) : null;
+    this.stopStandby();
     if (isSameCode) this.restart();
     else this.reset(this.isLeading);
   }
 
-  /** Forgets all findings. Call when leadership begins or ends, and when a range has arrived. */
+  /** Forgets a leader's findings. Call when leadership begins or ends, and when a range has arrived. */
   reset(isLeading: boolean): void {
     this.isLeading = isLeading;
     this.progress.clear();
@@ -130,43 +131,68 @@ export class IndexCoverage {
     this.restart();
   }
 
+  /** Ends all work. */
+  close(): void {
+    this.isClosed = true;
+    this.reset(false);
+  }
+
+  private stopStandby(): StandbyScan | null {
+    const { standby } = this;
+    standby?.stop();
+    this.standby = null;
+    return standby;
+  }
+
   private restart(): void {
     const generation = ++this.generation;
-    const { converter, progress } = this;
-    if (converter === null || !this.isLeading) return;
-    const fresh = (index: number) => ({ index, below: 0, isAffected: false, isTrusted: false });
+    const { converter, progress, context } = this;
+    const standby = this.stopStandby();
+    if (converter === null || this.isClosed) return;
+    if (!this.isLeading) {
+      // Until then, leaders are still converting or another release is writing.
+      const isWanted = () => context.cluster.seemsVerified(converter.upgrade.id);
+      this.standby = new StandbyScan(context, converter, isWanted);
+      return;
+    }
+    const fresh = (index: number) => ({ index, below: 0, isAffected: false });
     this.progress = new Map(
       this.indexes.map(({ number }) => [number, progress.get(number) ?? fresh(number)]),
     );
     // The caller may be in the middle of applying an entry.
     const isCurrent = () => generation === this.generation;
-    queueMicrotask(() => void this.run(converter, isCurrent).catch(this.context.failed));
+    queueMicrotask(() => void this.run(converter, standby, isCurrent).catch(context.failed));
   }
 
-  private async run(converter: TermConverter, isCurrent: () => boolean): Promise<void> {
+  private async run(
+    converter: TermConverter,
+    standby: StandbyScan | null,
+    isCurrent: () => boolean,
+  ): Promise<void> {
     while (isCurrent() && !(await this.context.drain())) await pause(RETRY_MS, undefined, true);
+    // If that fails, the scan below reads everything and reports the cause.
+    const found = isCurrent() ? await standby?.finish().catch(() => null) : null;
+    if (found && isCurrent()) {
+      this.hasFailures ||= found.hasFailures;
+      for (const progress of this.progress.values()) progress.below = found.below;
+    }
     // An index that needs no conversion must not wait for those that do.
     let converting = Promise.resolve();
     const convert = () => {
       const step = (due: readonly Progress[]) => this.convertPage(converter, due, isCurrent);
       converting = converting.then(() => this.repeat(isCurrent, true, step));
     };
-    let isFirst = true;
     convert();
     await this.repeat(isCurrent, false, async (due) => {
       const page = await this.read(converter, due, isCurrent);
       if (page === null) return pause(RETRY_MS, undefined, true);
       for (const progress of due) {
         progress.isAffected = page.affected.has(progress);
-        if (progress.isAffected) progress.isTrusted = false;
-        else progress.below = page.next;
+        if (!progress.isAffected) progress.below = page.next;
       }
       for (const { index } of page.affected)
         this.context.cluster.affects(converter.upgrade.id, index);
       if (page.affected.size > 0) convert();
-      // The directory knows `upgrade` only by its text, so it is believed only after a sample.
-      else if (isFirst && page.next < HASH_END) void this.trustIfVerified(converter, isCurrent);
-      isFirst = false;
     });
   }
 
@@ -187,11 +213,6 @@ export class IndexCoverage {
         return pause(FAILURE_RETRY_MS, undefined, true);
       });
     }
-  }
-
-  private async trustIfVerified(converter: TermConverter, isCurrent: () => boolean): Promise<void> {
-    if (!(await this.context.cluster.isVerified(converter.upgrade.id)) || !isCurrent()) return;
-    for (const progress of this.progress.values()) progress.isTrusted = !progress.isAffected;
   }
 
   private async convertPage(

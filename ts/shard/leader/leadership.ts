@@ -189,6 +189,7 @@ export class Leadership {
       rewriter: new KeyRewriter({ keys, queues, bulk, hashOf, owns, converter, run, barrier }),
       range: () => shard.range,
       records: (from, bytes) => engine.currentRecords(group, from, NO_EXPIRY_FILTER, bytes, false),
+      changes: (after, known, bytes) => engine.changes(group, after, known, bytes),
       drain: async () => {
         if (!(await barrier())) return false;
         const { locks } = this.transactions;
@@ -554,7 +555,7 @@ export class Leadership {
     const { callers, keys } = this.context;
     for (const { request, isProposed } of keys.clear(this.queues.busy()))
       callers.returnToCaller(request, isProposed);
-    this.coverage.reset(false);
+    this.coverage.close();
     this.control.giveUp();
     this.intake.clear();
     this.dispatcher.tickets.clear();

@@ -79,7 +79,6 @@ const CLOCK_POLL_MS = 20;
 /** For a consensus group, which has no indexes. */
 const NO_UPGRADES: ClusterUpgrades = {
   mayConvert: async () => true,
-  isVerified: async () => false,
   seemsVerified: () => false,
   affects: () => undefined,
   hasRetired: () => false,

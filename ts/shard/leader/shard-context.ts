@@ -41,9 +41,7 @@ export interface TransactionPeers {
 export interface ClusterUpgrades {
   /** Whether all members run this `upgrade`, and the directory expects values to be converted. */
   mayConvert(id: string): Promise<boolean>;
-  /** Whether all values were found converted, and no other `upgrade` has run since. */
-  isVerified(id: string): Promise<boolean>;
-  /** Like `isVerified`, by this node's metadata, which may lag. */
+  /** Whether all values were found converted, and no other `upgrade` has run since. It may lag. */
   seemsVerified(id: string): boolean;
   /** Reports that this `upgrade` changes the terms of a stored value. */
   affects(id: string, index: number): void;

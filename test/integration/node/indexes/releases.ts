@@ -74,7 +74,7 @@ export function changesOf(node: RaftKVNode, name = "users"): number {
   return shards.values().reduce((sum, { changes }) => sum + changes, 0);
 }
 
-/** Whether a new leader on this node would serve a keyspace's indexes without waiting for its scan. */
+/** Whether this node's directory records a completed conversion of a keyspace. */
 export function isVerified(node: RaftKVNode, name = "users"): boolean {
   const { upgrades, directory } = lifecycleOf(node).gateway().keyspaces;
   return upgrades.isVerified(directory!.keyspaces.get(name)!);

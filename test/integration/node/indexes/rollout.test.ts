@@ -1,8 +1,10 @@
 /** Indexes on a model with `upgrade`, while members run different releases, reshard or die. */
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
+import { HASH_END } from "../../../../ts/base/limits.ts";
 import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
 import { Listing } from "../../../../ts/node/keyspaces/listing.ts";
 import { UniqueIndexes } from "../../../../ts/node/keyspaces/unique-indexes.ts";
+import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { KeyRewriter } from "../../../../ts/shard/leader/write/key-rewriter.ts";
 import {
   createTestCluster,
@@ -11,7 +13,7 @@ import {
 } from "../../../../ts/tools/testing/index.ts";
 import { newClient } from "../../clients/members.ts";
 import { range } from "../listing/support.ts";
-import { coreOf } from "../support/internals.ts";
+import { coreOf, lifecycleOf } from "../support/internals.ts";
 import { eventually } from "../support/waiting.ts";
 import {
   BY_EMAIL,
@@ -23,6 +25,7 @@ import {
   Old,
   PATIENT,
   renamed,
+  type User,
 } from "./releases.ts";
 
 const NOT_READY = { code: "INDEX_NOT_READY", index: "email", action: "retry" };
@@ -200,6 +203,44 @@ it("remembers a conversion through a restart, but not through another release", 
     await cluster.restart(c);
     expect(isVerified(c, "kept")).toBe(false);
   }
+});
+
+/** Waits until a follower has compared all values of its replicas with its own `upgrade`. */
+function standingBy(node: TestNode, name: string): Promise<unknown> {
+  const { shards } = lifecycleOf(node).gateway().keyspaces.get(name);
+  return eventually("a follower's scan", () =>
+    shards
+      .values()
+      .every((it) => it instanceof NativeShard && it.coverage.coveredBelow(1) === HASH_END),
+  );
+}
+
+it("compares only the latest changes after a failover, with the new leader's own helpers", async () => {
+  await startOld("standby", 2_000);
+  // The same text as the others' `upgrade`, and the same result for all values so far.
+  const helper = vi.fn((stored: User): User => {
+    const user = renamed(stored);
+    return user.email === "Ada@" ? { ...user, email: "ada@" } : user;
+  });
+  await deploy(b, "standby", newRelease(helper));
+  await deploy(c, "standby", New);
+  const users = await deploy(a, "standby", New);
+  const email = users.index("email");
+  await lead("standby", a);
+  await standingBy(b, "standby");
+  helper.mockClear();
+  await users.at(7).visit();
+  await users.at(8).remove();
+  await lead("standby", b);
+  expect(await email.count()).toBe(1_999);
+  expect(helper.mock.calls.length).toBeLessThan(10);
+
+  await lead("standby", a);
+  await standingBy(b, "standby");
+  await users.at("ada").address("Ada@", PATIENT);
+  await lead("standby", b);
+  expect((await email.get("ada@", PATIENT))?.key).toBe("ada");
+  await expect(users.at("eve").address("ada@", PATIENT)).rejects.toMatchObject(VIOLATION);
 });
 
 it("enforces a unique index whose builder has died", async () => {

@@ -120,6 +120,24 @@ it("converts again when only a function that upgrade calls has changed", async (
   expect(await users.index("email").get("7@")).toBeUndefined();
 });
 
+it("is not ready before it has compared the last value with a changed helper", async () => {
+  const node = await openNode();
+  await fillOld(node, 10_000);
+  let last: string | undefined;
+  const noting = (stored: OldUser | User) => {
+    last = renamed(stored).email;
+    return renamed(stored);
+  };
+  await node.kv.openKeyspace("users", newRelease(noting));
+  await eventually("the record of the conversion", () => isVerified(node));
+  const moved = last;
+  const changed = newRelease((user: User) =>
+    user.email === moved ? { ...user, email: "moved@" } : user,
+  );
+  const users = await node.kv.openKeyspace("users", changed);
+  expect((await users.index("email").get("moved@"))?.key).toBe(Number.parseInt(moved!, 10));
+});
+
 it("leaves and reports the values that upgrade cannot convert", async () => {
   const node = await openNode();
   const old = await fillOld(node, 10);

@@ -1,4 +1,4 @@
-/** When a leader relies on the directory's record of a conversion, instead of waiting for its scan. */
+/** A leader covers an index only as far as its own scan has come. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { encodeValue } from "../../../../ts/base/codec/value.ts";
 import { HASH_END } from "../../../../ts/base/limits.ts";
@@ -23,7 +23,7 @@ function pageOf(value: unknown, next: number): Buffer {
 }
 
 /** A new leader whose first page is converted. It waits for `second`, its last page. */
-async function leader(isVerified: boolean) {
+async function leader() {
   const second = Promise.withResolvers<Buffer>();
   const records = vi.fn((from: number) =>
     from === 0 ? pageOf({ email: "a@" }, 1) : second.promise,
@@ -31,8 +31,7 @@ async function leader(isVerified: boolean) {
   const coverage = new IndexCoverage({
     cluster: {
       mayConvert: async () => false,
-      isVerified: async () => isVerified,
-      seemsVerified: () => isVerified,
+      seemsVerified: () => true,
       affects: () => undefined,
       hasRetired: () => false,
       coversOtherReleases: async () => true,
@@ -40,29 +39,29 @@ async function leader(isVerified: boolean) {
     rewriter: { rewrite: () => expect.unreachable() },
     range: () => ({ start: 0, end: HASH_END }),
     records,
+    changes: () => null,
     drain: async () => true,
     failed: (error) => expect.unreachable(String(error)),
   });
   const run = (user: unknown) => ({ email: (user as { mail?: string }).mail, ...(user as object) });
   coverage.configure({ id: "a", run, check: () => undefined }, [EMAIL, CITY]);
   coverage.reset(true);
-  onTestFinished(() => coverage.reset(false));
+  onTestFinished(() => coverage.close());
   const covered = () => [EMAIL, CITY].map(({ number }) => coverage.coveredBelow(number));
   expect(covered()).toEqual([0, 0]);
   await vi.waitFor(() => expect(records).toHaveBeenCalledTimes(2));
   return { covered, finish: (value: unknown) => second.resolve(pageOf(value, HASH_END)) };
 }
 
-it("waits for the whole scan without a record", async () => {
-  const { covered, finish } = await leader(false);
+it("waits for the whole scan despite the directory's record", async () => {
+  const { covered, finish } = await leader();
   expect(covered()).toEqual([1, 1]);
   finish({ email: "b@" });
   await vi.waitFor(() => expect(covered()).toEqual([HASH_END, HASH_END]));
 });
 
-it("relies on a record after one page, and only until a value contradicts it", async () => {
-  const { covered, finish } = await leader(true);
-  expect(covered()).toEqual([HASH_END, HASH_END]);
+it("completes only the indexes in which no value differs", async () => {
+  const { covered, finish } = await leader();
   finish({ mail: "b@" });
   await vi.waitFor(() => expect(covered()).toEqual([1, HASH_END]));
 });
