@@ -63,7 +63,7 @@ interface Page {
 export class IndexCoverage {
   /** `null` unless the module has `upgrade` and the keyspace has indexes. */
   converter: TermConverter | null = null;
-  /** Whether a value was found that cannot be converted. */
+  /** Whether a value was found or written that cannot be converted. */
   hasFailures = false;
   private readonly context: IndexCoverageContext;
   private upgrade: ModelUpgrade | undefined;
@@ -117,7 +117,11 @@ export class IndexCoverage {
     const numbers = (all: readonly StoredIndex[]) => all.map(({ number }) => number).join();
     if (isSameCode && numbers(indexes) === numbers(this.indexes)) return;
     [this.upgrade, this.indexes] = [upgrade, indexes];
-    this.converter = upgrade && indexes.length > 0 ? new TermConverter(upgrade, indexes) : null;
+    const onFailure = () => {
+      this.hasFailures = true;
+    };
+    this.converter =
+      upgrade && indexes.length > 0 ? new TermConverter(upgrade, indexes, onFailure) : null;
     this.stopStandby();
     if (isSameCode) this.restart();
     else this.reset(this.isLeading);

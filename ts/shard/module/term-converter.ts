@@ -17,8 +17,11 @@ export const UNCONVERTIBLE: unique symbol = Symbol("unconvertible");
 export class TermConverter {
   readonly upgrade: ModelUpgrade;
   private readonly readers: readonly (readonly [index: number, reader: TermReader])[];
+  private readonly onFailure: (() => void) | undefined;
 
-  constructor(upgrade: ModelUpgrade, indexes: readonly StoredIndex[]) {
+  /** `onFailure` is called when `convert` must leave a value as it is, although it may differ. */
+  constructor(upgrade: ModelUpgrade, indexes: readonly StoredIndex[], onFailure?: () => void) {
+    this.onFailure = onFailure;
     this.upgrade = upgrade;
     this.readers = indexes.map((index) => [index.number, new TermReader(index)]);
   }
@@ -45,12 +48,14 @@ export class TermConverter {
   /** The value to store in place of this one. It shares no object with the application. */
   convert(value: unknown): unknown {
     const difference = this.compare(value);
-    if (difference === null || difference === UNCONVERTIBLE) return value;
+    if (difference === null) return value;
     try {
-      return copyValue(difference.value);
+      if (difference !== UNCONVERTIBLE) return copyValue(difference.value);
     } catch {
-      return value;
+      // The result cannot be stored.
     }
+    this.onFailure?.();
+    return value;
   }
 
   /** A stored value as the application sees it, if it can. */

@@ -243,6 +243,25 @@ it("compares only the latest changes after a failover, with the new leader's own
   await expect(users.at("eve").address("ada@", PATIENT)).rejects.toMatchObject(VIOLATION);
 });
 
+it("answers at once with default options after opening, a failover and a restart", async () => {
+  await startOld("plain", 500);
+  const model = { ...New, indexes: { city: ["city"] } } as typeof New;
+  const read = async (node: TestNode) => {
+    const users = await deploy(node, "plain", model);
+    expect(await users.index("city").count()).toBe(500);
+    expect(await node.kv.snapshot([users], (at) => at.keyspace(users).index("city").count())).toBe(
+      500,
+    );
+  };
+  for (const node of cluster.nodes) await read(node);
+  await lead("plain", c);
+  await cluster.kill(c);
+  await read(a);
+  await cluster.restart(c);
+  await lead("plain", c);
+  await read(c);
+});
+
 it("enforces a unique index whose builder has died", async () => {
   const open = ({ kv }: TestNode) => openStore<{ email: string }>({ kv, name: "accounts" });
   const [store] = await Promise.all(cluster.nodes.map(open));

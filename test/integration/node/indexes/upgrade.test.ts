@@ -179,6 +179,18 @@ it("stores no converted value that fails the schema", async () => {
   expect(await index.count()).toBe(3);
 });
 
+it("reports a value that it cannot convert, even if it arrives after the scan", async () => {
+  const [node, directory] = [await openNode(), join(scratchDirectory(), "backup")];
+  const old = await fillOld(node, 3);
+  await old.at("bad").address("unreadable");
+  await node.fleet.admin.backup(directory);
+  await old.at("bad").address("bad@");
+  const index = (await node.kv.openKeyspace("users", New)).index("email");
+  expect(await index.status()).toMatchObject({ ...READY, invalid: 0 });
+  await node.fleet.admin.restore(directory, { overwrite: true });
+  expect(await index.status()).toMatchObject({ ...READY, invalidKeys: ["bad"] });
+});
+
 it("indexes a field that upgrade derives from what a command has written", async () => {
   const { kv } = await openNode();
   const Account = defineModel({
