@@ -14,9 +14,9 @@ use crate::facts::Fact;
 use crate::machine::{Machine, commands_of, number, read_u32};
 use crate::native::leader;
 use crate::native::leader_state::{Leader, Role};
-use crate::native::{SHARED_GROUP, callers, is_native, puts};
+use crate::native::{SHARED_GROUP, callers, descriptor, is_native, puts};
 use crate::process::Process;
-use crate::shard_churn::add_loaded_shards;
+
 use crate::trace::hash_of;
 
 /// Bytes of events drained per call.
@@ -256,6 +256,17 @@ fn lead(process: &Arc<Process>, group: u32, event: &[u8]) {
     }
     if is_native(group) {
         shards.for_each(|it| leader::handle_event(process, it, event));
+    }
+}
+
+/// Has a new leader add the shards with client load, unless an earlier one did.
+fn add_loaded_shards(process: &Process) {
+    for shard in process.shards_of(SHARED_GROUP) {
+        drop(tokio::spawn(process.engine.add_shard(
+            SHARED_GROUP,
+            shard,
+            descriptor(shard, false),
+        )));
     }
 }
 

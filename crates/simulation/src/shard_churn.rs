@@ -31,17 +31,6 @@ impl Churn {
     }
 }
 
-/// Has a new leader add the shards with client load, unless an earlier one did.
-pub fn add_loaded_shards(process: &Process) {
-    for shard in process.shards_of(SHARED_GROUP) {
-        drop(tokio::spawn(process.engine.add_shard(
-            SHARED_GROUP,
-            shard,
-            descriptor(shard, false),
-        )));
-    }
-}
-
 /// Adds a shard and gives it a key, so that it needs a snapshot.
 async fn add(process: &Process, shard: u32) {
     let added = process

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::groups::endpoint::Endpoint;
+use crate::groups::group::Endpoint;
 use crate::groups::queue::CommandQueue;
 use crate::groups::remote_group::RemoteGroup;
 use crate::network::Member;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::groups::endpoint::Endpoint;
+use crate::groups::group::Endpoint;
 use crate::host::expiry_tick;
 use crate::limits::{LEASE_MARGIN_DIVISOR, READ_LEASE_LENGTH};
 use crate::network::lease_messages::{Grant, LeaseRequest, encode_requests, get_reply};

@@ -2,7 +2,7 @@
 
 mod client_holder;
 mod destination;
-mod endpoint;
+
 mod group;
 mod leader_liveness;
 mod lease_renewal;
@@ -14,8 +14,7 @@ mod timer;
 
 pub(crate) use client_holder::ClientHolder;
 pub(crate) use destination::Destination;
-pub(crate) use endpoint::{Endpoint, HostEntry};
-pub(crate) use group::Group;
+pub(crate) use group::{Endpoint, Group, HostEntry};
 pub(crate) use leader_liveness::LivenessTable;
 pub(crate) use lease_renewal::LeaseRenewer;
 pub(crate) use puts::Puts;

@@ -3,21 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use rustc_hash::FxHashMap;
-
-use crate::commands::Destinations;
 use crate::error::EngineError;
 use crate::groups::{Destination, Endpoint, Group, RemoteGroup};
 use crate::host::Reason;
-use crate::node::shared::Shared;
+use crate::node::shared::{GroupTable, Shared};
 use crate::raft::ShardReplica;
-
-/// Callers address shards, and Raft messages address groups.
-#[derive(Default)]
-pub(super) struct GroupTable {
-    groups: FxHashMap<u32, Arc<Group>>,
-    pub(super) destinations: Destinations,
-}
 
 impl Shared {
     /// An open group.

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use tracing::Dispatch;
 use tracing::instrument::WithSubscriber;
 
-use crate::commands::{Proposer, Routes, Submission};
+use crate::commands::{Destinations, Proposer, Routes, Submission};
 use crate::entries::Session;
 use crate::error::EngineError;
 use crate::groups::{ClientHolder, Endpoint, Group, LeaseRenewer, LivenessTable, Quiescer, Timer};
@@ -28,15 +28,16 @@ use crate::network::{AddressBook, Excluded, Links, Nodes, PeerLatency};
 use crate::node::DiskState;
 use crate::node::granted_leases::GrantedLeases;
 use crate::node::group_locks::GroupLocks;
-use crate::node::group_table::GroupTable;
+
 use crate::node::identity::NodeIdentity;
 use crate::node::lost_nodes::LostNodes;
 use crate::node::options::EngineOptions;
 use crate::node::removed_groups::RemovedGroups;
 use crate::node::snapshot_repairs::SnapshotRepairs;
-use crate::node::storage::stored_groups;
+
 use crate::raft::{Replica, SnapshotScheduler, durable};
 use crate::shards::Memory;
+use crate::shards::descriptor::is_group;
 use crate::statistics::Counters;
 
 /// Node-wide cap on request bytes with delayed acknowledgements. Half of a stream's capacity, so
@@ -46,6 +47,19 @@ const DELAYED_ACKS_BYTES_MAX: usize = raft_kv_transport::REQUEST_BYTES_HANDLED_M
 /// The result of an asynchronous engine call. Boxed so that the future is compiled once here, not
 /// in every calling crate.
 pub type Work<T> = BoxFuture<'static, Result<T, EngineError>>;
+
+/// Callers address shards, and Raft messages address groups.
+#[derive(Default)]
+pub(super) struct GroupTable {
+    pub(super) groups: FxHashMap<u32, Arc<Group>>,
+    pub(super) destinations: Destinations,
+}
+
+/// The groups in a journal, with their descriptors.
+pub(crate) fn stored_groups(journal: &Journal) -> impl Iterator<Item = (u32, Bytes)> {
+    let describe = |id| Some((id, journal.group(id).state().descriptor?));
+    (journal.groups().into_iter().filter_map(describe)).filter(|(_, it)| is_group(it))
+}
 
 /// The node's storage, group table, network and background tasks.
 pub(crate) struct Shared {

@@ -6,7 +6,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use raft_kv_journal::{GroupLog, Journal, JournalError, JournalOptions};
 
 use crate::error::EngineError;
@@ -51,12 +50,6 @@ fn open_at(location: Location, options: &EngineOptions) -> Result<Journal, Engin
     let journal = Journal::open(journal_options)?;
     write_for(&journal);
     Ok(journal)
-}
-
-/// The groups in a journal, with their descriptors.
-pub(crate) fn stored_groups(journal: &Journal) -> impl Iterator<Item = (u32, Bytes)> {
-    let describe = |id| Some((id, journal.group(id).state().descriptor?));
-    (journal.groups().into_iter().filter_map(describe)).filter(|(_, it)| is_group(it))
 }
 
 impl Shared {

@@ -98,3 +98,6 @@ impl ShardReplica {
         self.native.close();
     }
 }
+
+/// A shard that an entry concerns, and its part of the entry if it has one.
+pub(super) type Concerned = (Arc<ShardReplica>, Option<Bytes>);

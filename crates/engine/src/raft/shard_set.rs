@@ -11,16 +11,13 @@ use raft_kv_journal::{GroupLog, Journal};
 
 use crate::entries::{EntryLayout, ShardEntry, Stamper};
 use crate::raft::replication::held_leases::HeldLeases;
-use crate::raft::shard_replica::ShardReplica;
+use crate::raft::shard_replica::{Concerned, ShardReplica};
 use crate::raft::snapshot::chain::SnapshotChain;
 use crate::raft::snapshot::manifest::{ListedShard, Manifest};
 use crate::raft::storage::codec::damaged;
 use crate::raft::types::Payload;
 use crate::shards::{Memory, NativeShard, descriptor};
 use crate::world::{SharingGuard, World};
-
-/// A shard that an entry concerns, and its part of the entry if it has one.
-pub(super) type Concerned = (Arc<ShardReplica>, Option<Bytes>);
 
 /// The shards that apply a group's log.
 ///

@@ -18,15 +18,15 @@ use crate::entries::{ShardEntry, has_commands_from};
 use crate::host::Event;
 use crate::limits::INDEX_STEP_BYTES;
 use crate::raft::replica::Replica;
-use crate::raft::shard_replica::ShardReplica;
-use crate::raft::shard_set::{Concerned, ShardSet};
+use crate::raft::shard_replica::{Concerned, ShardReplica};
+use crate::raft::shard_set::ShardSet;
 use crate::raft::snapshot::builder::{SnapshotBuilder, SnapshotJob, StoredSnapshot};
 use crate::raft::snapshot::bundle::Bundle;
+use crate::raft::snapshot::chain::stored_meta;
 use crate::raft::snapshot::installing::install;
 use crate::raft::snapshot::manifest::ListedShard;
 use crate::raft::snapshot::reclaim::schedule_reclaim;
 use crate::raft::snapshot::scheduler::SnapshotScheduler;
-use crate::raft::snapshot::tracker::stored_meta;
 use crate::raft::storage::codec::{damaged, encode_log_id};
 use crate::raft::storage::entry_stubs::load_payloads;
 use crate::raft::types::{

@@ -14,7 +14,7 @@ use crate::network::lease_messages::{Grant, LeaseReply, LeaseRequest, MessageNum
 use crate::raft::replication::client_holders::Polled;
 use crate::raft::replication::lease_policy::client_reads_min;
 use crate::raft::replication::read_grants::{ReadGrants, ShardGrants};
-use crate::raft::shard_set::Concerned;
+use crate::raft::shard_replica::Concerned;
 use crate::shards::LeaseObstacle;
 use crate::world::ReadLeaseGuard;
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::raft::shard_replica::ShardReplica;
-use crate::raft::shard_set::Concerned;
+use crate::raft::shard_replica::{Concerned, ShardReplica};
 use crate::shards::{HeldGrant, LeaderId, LeaseTicket};
 
 /// A lease hears of the entries that concern its shard. It hears of the others only while it waits

@@ -8,8 +8,7 @@ use parking_lot::Mutex;
 use raft_kv_journal::{GroupLog, JournalError, OpenSnapshot, SnapshotFileWriter, SnapshotInfo};
 
 use crate::error::io_error;
-use crate::raft::snapshot::failures::journal_error;
-use crate::raft::snapshot::tracker::stored_meta;
+
 use crate::raft::storage::codec::{decode_snapshot_meta, encode_snapshot_meta};
 use crate::raft::types::{LogId, SnapshotMeta};
 use crate::world;
@@ -22,6 +21,19 @@ pub(crate) struct SnapshotChain {
     damaged: Mutex<Option<u64>>,
     /// Serializes replacement of the current snapshot.
     finishing: tokio::sync::Mutex<()>,
+}
+
+/// The underlying journal error, if any.
+pub(crate) fn journal_error(error: &io::Error) -> Option<&JournalError> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// The metadata of a group's current snapshot.
+pub(crate) fn stored_meta(log: &GroupLog) -> io::Result<Option<SnapshotMeta>> {
+    log.state()
+        .snapshot
+        .map(|info| decode_snapshot_meta(info.meta))
+        .transpose()
 }
 
 fn lowest_number(stored: &SnapshotInfo) -> Option<u64> {

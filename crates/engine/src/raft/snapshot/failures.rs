@@ -4,16 +4,11 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use raft_kv_journal::JournalError;
 use tokio::time::Instant;
 
 use crate::host::{Event, FailureKind};
 use crate::raft::replica::Replica;
-
-/// The underlying journal error, if any.
-pub(crate) fn journal_error(error: &io::Error) -> Option<&JournalError> {
-    error.get_ref()?.downcast_ref()
-}
+use crate::raft::snapshot::chain::journal_error;
 
 impl Replica {
     /// Reports a failure and returns the earliest retry time, or `None` if the group is closing or

@@ -20,5 +20,6 @@ pub(super) mod scrubbing;
 pub(super) mod sending;
 pub(super) mod shard_files;
 pub(super) mod tracker;
+pub(super) mod unpacking;
 pub(super) mod upload;
 pub(crate) mod wire;

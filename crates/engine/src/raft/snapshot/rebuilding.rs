@@ -8,8 +8,8 @@ use raft_kv_journal::JournalError;
 use crate::error::io_error;
 use crate::raft::replica::Replica;
 use crate::raft::shard_replica::ShardReplica;
+use crate::raft::snapshot::chain::journal_error;
 use crate::raft::snapshot::eviction::catch_up;
-use crate::raft::snapshot::failures::journal_error;
 use crate::raft::snapshot::shard_files::read_whole;
 
 impl Replica {

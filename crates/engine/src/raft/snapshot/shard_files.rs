@@ -15,7 +15,7 @@ use raft_kv_state::{
 use crate::error::io_error;
 use crate::raft::replica::Replica;
 use crate::raft::shard_replica::ShardReplica;
-use crate::raft::snapshot::failures::journal_error;
+use crate::raft::snapshot::chain::journal_error;
 use crate::raft::snapshot::progress::{ProgressMeter, SnapshotTask};
 use crate::shards::{Memory, Reservation};
 

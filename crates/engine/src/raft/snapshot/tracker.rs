@@ -1,11 +1,10 @@
 //! A replica's snapshot state, and the policy for when to write one.
 
-use std::io;
 use std::sync::Weak;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
-use raft_kv_journal::{GroupLog, SnapshotFileWriter, SnapshotInfo};
+use raft_kv_journal::{SnapshotFileWriter, SnapshotInfo};
 use raft_kv_state::IndexBuilder;
 
 use crate::limits::SNAPSHOT_LOG_DIVISOR;
@@ -14,8 +13,7 @@ use crate::raft::snapshot::bundle::Bundle;
 use crate::raft::snapshot::progress::ProgressList;
 use crate::raft::snapshot::scheduler::LogTail;
 use crate::raft::snapshot::upload::SnapshotUpload;
-use crate::raft::storage::codec::decode_snapshot_meta;
-use crate::raft::types::SnapshotMeta;
+
 use crate::shards::NativeShard;
 
 /// A snapshot is due once the log has grown by this multiple of the last snapshot's size.
@@ -27,14 +25,6 @@ const SNAPSHOT_LARGE_DIVISOR: u64 = 8;
 
 /// Maximum layers per snapshot. Each is a file that a lookup of an absent key must check.
 const SNAPSHOT_LAYERS_MAX: u64 = 16;
-
-/// The metadata of a group's current snapshot.
-pub(crate) fn stored_meta(log: &GroupLog) -> io::Result<Option<SnapshotMeta>> {
-    log.state()
-        .snapshot
-        .map(|info| decode_snapshot_meta(info.meta))
-        .transpose()
-}
 
 /// A partially received snapshot, kept across disconnects so that the sender can resume.
 pub(crate) struct PartialSnapshot {
