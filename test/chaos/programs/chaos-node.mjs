@@ -420,6 +420,7 @@ serve(node, {
     await node.close();
   },
   versions: async () => (await node.fleet.admin.nodes()).map(({ version }) => version),
+  finalizeUpgrade: () => node.fleet.admin.finalizeUpgrade(),
   memberId: () => memberCore().nodeId,
   /** Closes the connections that this process's calls use to those members, and refuses new ones. */
   cutOff: (members) => gateway().core.engine.cutOff(members, members),

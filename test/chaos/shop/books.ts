@@ -1,10 +1,21 @@
 /** Reads everything that the shop has stored into plain data, which the invariants judge. */
-import type { DeepReadonly } from "raft-kv";
+import type { DeepReadonly, Snapshot } from "raft-kv";
+import type { ArticleValue, Catalog } from "./catalog.ts";
+import { hasCode } from "./feature.ts";
 import type { AccountValue, Letter, OrderValue, Payment, ProductValue } from "./models.ts";
 import type { Shop } from "./shop.ts";
 
 /** Values by key. The parts of an array key are joined by commas. */
 export type Table<Value> = Map<string, Value>;
+
+/** The articles, and the keys in each of their indexes. */
+export interface CatalogBook {
+  articles: Table<ArticleValue>;
+  byTag: string[];
+  byBarcode: string[];
+  /** `null` if the index was not ready, or the reading process changed its release. */
+  byPrice: string[] | null;
+}
 
 export interface Books {
   accounts: Table<AccountValue>;
@@ -13,6 +24,7 @@ export interface Books {
   payments: Table<Payment>;
   letters: Table<Letter>;
   cartCount: number;
+  catalog: CatalogBook;
   /** The keys in each index, in its order. */
   indexes: Record<"email" | "stock" | "state" | "paidAt" | "order", string[]>;
   /** The unpacked orders whose job the queue did not have, right after the snapshot. */
@@ -39,10 +51,33 @@ async function allOf<Parts extends object>(parts: Parts) {
   };
 }
 
+/** Without a catalog, the book is empty. */
+export async function readCatalog(view: Snapshot, catalog?: Catalog): Promise<CatalogBook> {
+  if (catalog === undefined) return { articles: new Map(), byTag: [], byBarcode: [], byPrice: [] };
+  const articles = view.keyspace(catalog.articles);
+  const byPrice = async () => {
+    const { field, deployment } = catalog;
+    try {
+      const keys = field && (await keysOf(articles.index(field).entries()));
+      return keys !== undefined && deployment === catalog.deployment ? keys : null;
+    } catch (error) {
+      if (!hasCode(error, "INDEX_NOT_READY")) throw error;
+      return null;
+    }
+  };
+  return allOf({
+    articles: tableOf(articles.entries({ query: "get" })),
+    byTag: keysOf(articles.index("tag").entries()),
+    byBarcode: keysOf(articles.index("barcode").entries()),
+    byPrice: byPrice(),
+  });
+}
+
 /** Reads one snapshot, so the shop may be busy. */
 export async function readBooks(shop: Shop): Promise<Books> {
   const all = [shop.accounts, shop.products, shop.orders, shop.carts, shop.payments, shop.letters];
-  const books = await shop.kv.snapshot(all, async (view) => {
+  const catalog = shop.catalog ? [shop.catalog.articles] : [];
+  const books = await shop.kv.snapshot([...all, ...catalog], async (view) => {
     const accounts = view.keyspace(shop.accounts);
     const products = view.keyspace(shop.products);
     const orders = view.keyspace(shop.orders);
@@ -54,6 +89,7 @@ export async function readBooks(shop: Shop): Promise<Books> {
       payments: tableOf(payments.entries()),
       letters: tableOf(shop.letters.in(view).entries()),
       cartCount: view.keyspace(shop.carts).count(),
+      catalog: readCatalog(view, shop.catalog),
       indexes: allOf({
         email: keysOf(accounts.index("email").entries()),
         stock: keysOf(products.index("stock").entries()),

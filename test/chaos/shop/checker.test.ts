@@ -9,7 +9,9 @@ import { restoreWithEachFlag } from "./backups/flags.ts";
 import { type Copy, judgeCopy } from "./backups/fresh-node.ts";
 import { type Mark, Timeline } from "./backups/timeline.ts";
 import { type Books, readBooks } from "./books.ts";
+import { priceOf } from "./catalog.ts";
 import { ALWAYS, alwaysWithout, judge, SETTLED, unexercised } from "./checker.ts";
+import { catalogOf } from "./feature.ts";
 import { FEATURES } from "./features/index.ts";
 import { type Extent, Journal } from "./journal.ts";
 import type { OrderValue } from "./models.ts";
@@ -36,11 +38,15 @@ beforeAll(async () => {
   );
   workload.start();
   const needed = ["commit a payment", "see a cancelled order", "deposit", "deliver a category"];
+  needed.push("raise a price", "move a barcode");
   await eventually("some of everything", () => {
     const journal = Journal.read(folder);
     return needed.every((it) => journal.all("reached").some(({ name }) => name === it));
   });
   await workload.actions.stop();
+  const catalog = catalogOf(workload.caller);
+  const { wanted } = catalog.rollout.at("articles");
+  await eventually("the last deployment", async () => (await wanted()) === catalog.deployment);
   await vi.waitFor(async () => expect(await workload.check(true)).toEqual([]), SETTLING_MS_MAX);
   sound = { journal: Journal.read(folder), books: await readBooks(workload.caller.shop) };
 });
@@ -65,6 +71,10 @@ function firstDelivery(books: Books, journal: Journal) {
   return { id, product: books.products.values().find((it) => it.deliveries.includes(id))! };
 }
 
+function anyArticle({ catalog }: Books) {
+  return catalog.articles.values().next().value!;
+}
+
 type Damage = (books: Books, journal: Journal) => unknown;
 
 /** Ways to violate each invariant. */
@@ -73,6 +83,7 @@ const DAMAGES: Record<string, Damage[]> = {
   "acknowledged writes are kept": [
     (books) => books.orders.delete(orderIn(books, "paid")[0]),
     (books) => books.payments.clear(),
+    (books) => books.catalog.articles.clear(),
     (books, journal) => firstDeposit(books, journal).account.deposits.splice(0),
     (books, journal) => {
       books.letters.set("letter", { order: orderIn(books, "paid")[0], isSent: false });
@@ -143,6 +154,26 @@ const DAMAGES: Record<string, Damage[]> = {
       const account = { ...firstDeposit(books, journal).account, email: "a@example.com" };
       books.accounts.set("ada", account).set("bob", account);
     },
+  ],
+  "indexes on elements equal a scan": [
+    (books) => anyArticle(books).tags.push("unlisted"),
+    (books) => books.catalog.byTag.push("nothing"),
+    (books) => books.catalog.byBarcode.pop(),
+  ],
+  "unique elements are unique": [
+    ({ catalog: { articles } }) =>
+      articles.set("copy", articles.values().find(({ labels }) => labels.length > 0)!),
+  ],
+  "a rename keeps every price": [
+    (books) => anyArticle(books).raises.push("unpaid"),
+    (books) => {
+      const price = priceOf(anyArticle(books));
+      Object.assign(anyArticle(books), { price, cents: price });
+    },
+  ],
+  "a ready index on a renamed field equals a scan": [(books) => books.catalog.byPrice!.pop()],
+  "the index on a renamed field becomes ready": [
+    (books) => Object.assign(books.catalog, { byPrice: null }),
   ],
   "every order has its job": [(books) => books.ordersWithoutJob.push("purchase")],
   "every job has its order": [(_, journal) => journal.record("jobWithoutOrder", { id: "job" })],

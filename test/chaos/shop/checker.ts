@@ -32,6 +32,7 @@ export const SETTLED: Invariants = Object.assign(
 /** The keyspaces behind those parts of the books that have another name. */
 const KEYSPACE_OF: Partial<Record<keyof ReadonlyBooks, string>> = {
   cartCount: "carts",
+  catalog: "articles",
   ordersWithoutJob: "packing",
 };
 

@@ -1,6 +1,7 @@
 /** What a feature of the shop consists of, and helpers for writing one. */
 import { RaftKVError } from "raft-kv";
 import type { ReadonlyBooks } from "./books.ts";
+import type { Catalog } from "./catalog.ts";
 import type { Journal, Role } from "./journal.ts";
 import { REFUSAL } from "./models.ts";
 import type { Shop } from "./shop.ts";
@@ -41,7 +42,7 @@ export type Service = (caller: Caller, signal: AbortSignal) => Promise<void>;
 export type Invariant = (books: ReadonlyBooks, journal: Journal) => Iterable<string>;
 
 export interface Feature {
-  /** It fails on 0.5.0, so a rolling upgrade runs without its actions and services. */
+  /** It fails on 0.5.0, so its actions and services start only when a rolling upgrade has ended. */
   readonly needsThisBuild?: boolean;
   /** It relies on earlier writes without a transaction, so it stops for an exact restore. */
   readonly stopsForRestore?: boolean;
@@ -58,6 +59,12 @@ export interface Feature {
 }
 
 export const EVERYWHERE: readonly Role[] = ["member", "client"];
+
+/** For a feature that `needsThisBuild`. */
+export function catalogOf({ shop }: Caller): Catalog {
+  if (shop.catalog === undefined) throw new Error("the catalog is not open");
+  return shop.catalog;
+}
 
 export function anyOf<Item>(items: readonly Item[]): Item {
   return items[Math.floor(Math.random() * items.length)] as Item;

@@ -1,5 +1,6 @@
 /** The shop's data. Values keep the IDs of their writes, so a lost or repeated write shows. */
-import { defineModel } from "raft-kv";
+import { z } from "zod";
+import { defineModel } from "./any-build.ts";
 
 export const CUSTOMERS = ["ada", "bob", "cyd", "dee", "eve", "fay"];
 /** The account that receives all payments. */
@@ -91,18 +92,26 @@ export interface ProductValue {
 }
 
 export const Product = defineModel({
+  schema: z.object({ stock: z.int().nonnegative(), deliveries: z.array(z.string()) }),
   initial: (_key: ProductKey): ProductValue => ({ stock: OPENING_STOCK, deliveries: [] }),
   commands: {
     create() {},
     /** Returns the remaining stock. */
-    take(product, quantity: number) {
-      if (quantity > product.stock) refuse("sold out");
-      product.stock -= quantity;
-      return product.stock;
+    take: {
+      input: z.int().positive(),
+      output: z.int(),
+      run(product, quantity) {
+        if (quantity > product.stock) refuse("sold out");
+        product.stock -= quantity;
+        return product.stock;
+      },
     },
-    deliver(product, id: string) {
-      product.stock += DELIVERY_PIECES;
-      product.deliveries.push(id);
+    deliver: {
+      input: z.string(),
+      run(product, id) {
+        product.stock += DELIVERY_PIECES;
+        product.deliveries.push(id);
+      },
     },
   },
   queries: { get: (product) => product },
@@ -125,6 +134,15 @@ export interface OrderValue extends OrderForm {
 }
 
 export const Order = defineModel({
+  schema: z.object({
+    customer: z.string(),
+    product: z.string(),
+    quantity: z.int(),
+    payWithinMs: z.number().nullable(),
+    state: z.enum(["open", "paid", "cancelled"]),
+    paidAt: z.number().nullable(),
+    steps: z.array(z.enum(["placed", "packed", "paid", "cancelled"])),
+  }),
   initial: (_id: string): OrderValue => ({
     customer: "",
     product: "",

@@ -1,6 +1,7 @@
 /** Opens the shop's keyspaces on any member or client. */
 import { type HookOf, openStore, type RaftKVFunctions } from "raft-kv";
 import { openQueue } from "raft-kv/parts";
+import type { Catalog } from "./catalog.ts";
 import { Account, Cart, type Letter, Order, type Payment, Product } from "./models.ts";
 
 const JOB_LEASE_MS = 2_000;
@@ -13,10 +14,11 @@ export const KEYSPACES = [
   "payments",
   "letters",
   "packing",
+  "articles",
 ];
 
-/** The handles of all keyspaces. */
-export type Shop = Awaited<ReturnType<typeof openShop>>;
+/** The handles of all keyspaces. The catalog is open unless some process may run 0.5.0. */
+export type Shop = Awaited<ReturnType<typeof openShop>> & { readonly catalog?: Catalog };
 
 /** The policies of the keyspaces that faults split and merge. The others have the default. */
 export function shopPolicies(isSplitting: boolean) {

@@ -1,5 +1,6 @@
 /** The test's side of the shop: it tells the processes what to run and when to check. */
 import { join } from "node:path";
+import { eventually } from "../../integration/node/support/waiting.ts";
 import type { CallFailed } from "../../integration/process/support/cluster.ts";
 import type { Fault } from "../nemesis.ts";
 import { type ChaosNode, EARLIER } from "../support/chaos-node.ts";
@@ -10,6 +11,8 @@ import { untilEmpty } from "./checker.ts";
 import { Journal, type Role } from "./journal.ts";
 import type { WorkloadSettings } from "./workload.ts";
 
+const FINALIZING_MS_MAX = 60_000;
+
 export class ShopSupervisor {
   /** None during a rolling upgrade, because 0.5.0 does not save one moment. */
   readonly archive: Archive | undefined;
@@ -17,6 +20,7 @@ export class ShopSupervisor {
   readonly faults: readonly Fault[];
   private readonly nodes: readonly ChaosNode[];
   private readonly timeline: Timeline;
+  private isMixed = EARLIER !== undefined;
   private checks = 0;
 
   constructor(nodes: readonly ChaosNode[], directory: string) {
@@ -30,7 +34,7 @@ export class ShopSupervisor {
   async start(node: ChaosNode): Promise<void> {
     const { folder, undoneFrom, isRestoring } = this.timeline;
     const role: Role = node === this.nodes.at(-1) ? "client" : "member";
-    const isMixed = EARLIER !== undefined;
+    const { isMixed } = this;
     const name = `${node.index}`;
     const settings: WorkloadSettings = { folder, name, role, isMixed, undoneFrom, isRestoring };
     await node.call("useShop", settings);
@@ -47,6 +51,8 @@ export class ShopSupervisor {
       await Promise.all([this.violations(false), this.archive?.check() ?? []])
     ).flat();
     if (violations.length > 0) throw new Error([`after: ${after}`, ...violations].join("\n"));
+    if (this.isMixed && this.nodes.every(({ build }) => build === undefined))
+      await this.endUpgrade();
   }
 
   /** Waits until every feature was exercised, stops the actions, and checks the settled shop. */
@@ -59,6 +65,15 @@ export class ShopSupervisor {
     say(`the shop acknowledged ${this.acknowledged()} writes`);
     if (this.archive) say(`copies that were restored and checked: ${this.archive.summary()}`);
     return [...missing.map((name) => `never exercised: ${name}`), ...violations];
+  }
+
+  /** Starts the features that need this build. The client is last, since it needs their module. */
+  private async endUpgrade(): Promise<void> {
+    // It fails until a lost member of the earlier build has been purged.
+    const finalize = () => this.nodes[0]!.call("finalizeUpgrade").then(Boolean, () => false);
+    await eventually("the newest feature level", finalize, FINALIZING_MS_MAX);
+    this.isMixed = false;
+    for (const node of this.nodes) await this.start(node);
   }
 
   private async violations(isSettled: boolean): Promise<string[]> {

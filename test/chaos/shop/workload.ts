@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
 import { inspect, isDeepStrictEqual } from "node:util";
 import type { RaftKVFunctions } from "raft-kv";
+import { Catalog } from "./catalog.ts";
 import { ALWAYS, alwaysWithout, checkShop, SETTLED, unexercised } from "./checker.ts";
 import { type Action, type Caller, type Feature, isRefusal, isTransient } from "./feature.ts";
 import { orderHook } from "./features/hooks.ts";
@@ -78,6 +79,11 @@ function newIdentity({ folder, name, role, undoneFrom = {} }: WorkloadSettings) 
   };
 }
 
+/** The catalog's indexes need every member to run this build. */
+async function openCatalog(kv: RaftKVFunctions, { isMixed }: WorkloadSettings) {
+  return isMixed ? {} : { catalog: await Catalog.open(kv) };
+}
+
 /** What the successive workloads of a process share. */
 interface Process extends WorkloadPorts {
   readonly shop: Shop;
@@ -128,16 +134,19 @@ export class Workload {
   static async open(settings: WorkloadSettings, ports: WorkloadPorts): Promise<Workload> {
     const current = { identity: newIdentity(settings) };
     const hook = settings.role === "member" ? orderHook(() => current.identity) : undefined;
-    const shop = await openShop(ports.node.kv, hook);
-    return new Workload({ ...ports, shop, current }, settings);
+    const { kv } = ports.node;
+    const [shop, catalog] = await Promise.all([openShop(kv, hook), openCatalog(kv, settings)]);
+    return new Workload({ ...ports, shop: { ...shop, ...catalog }, current }, settings);
   }
 
   /** This workload or, if the settings differ, a successor that remembers nothing of it. */
   async with(settings: WorkloadSettings): Promise<Workload> {
     if (isDeepStrictEqual(settings, this.settings)) return this;
+    const { process } = this;
+    const catalog = process.shop.catalog ? {} : await openCatalog(process.shop.kv, settings);
     await this.stop();
-    this.process.current.identity = newIdentity(settings);
-    return new Workload(this.process, settings);
+    process.current.identity = newIdentity(settings);
+    return new Workload({ ...process, shop: { ...process.shop, ...catalog } }, settings);
   }
 
   start(): void {

@@ -11,8 +11,11 @@ import { jobs } from "./jobs.ts";
 import { localReads } from "./local-reads.ts";
 import { payments } from "./payments.ts";
 import { puts } from "./puts.ts";
+import { rename } from "./rename.ts";
+import { schemas } from "./schemas.ts";
 import { slips } from "./slips.ts";
 import { snapshots } from "./snapshots.ts";
+import { tags } from "./tags.ts";
 import { upgrade } from "./upgrade.ts";
 import { watches } from "./watches.ts";
 
@@ -28,8 +31,11 @@ export const FEATURES: readonly Feature[] = [
   localReads,
   payments,
   puts,
+  rename,
+  schemas,
   slips,
   snapshots,
+  tags,
   upgrade,
   watches,
 ];

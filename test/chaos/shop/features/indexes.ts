@@ -25,10 +25,30 @@ function compare(left: readonly Term[], right: readonly Term[]): number {
   return b === null || (a !== null && a < b) ? -1 : 1;
 }
 
+function keysInOrder(rows: { key: string; terms: Term[] }[]): string[] {
+  return rows.sort((a, b) => compare(a.terms, b.terms)).map(({ key }) => key);
+}
+
 /** The keys in the order of an index on these terms. */
 function scan<Value>(table: ReadonlyMap<string, Value>, termsOf: (value: Value) => Term[]) {
-  const rows = [...table].map(([key, value]) => ({ key, terms: [...termsOf(value), key] }));
-  return rows.sort((a, b) => compare(a.terms, b.terms)).map(({ key }) => key);
+  return keysInOrder([...table].map(([key, value]) => ({ key, terms: [...termsOf(value), key] })));
+}
+
+/** The keys in the order of an index with an entry for each of these elements. */
+export function scanEach<Value>(
+  table: ReadonlyMap<string, Value>,
+  elementsOf: (value: Value) => readonly Term[],
+): string[] {
+  const rowsOf = ([key, value]: [string, Value]) =>
+    [...new Set(elementsOf(value))].map((element) => ({ key, terms: [element, key] }));
+  return keysInOrder([...table].flatMap(rowsOf));
+}
+
+/** Describes the first difference, if there is one. */
+export function compareIndex(name: string, listed: readonly string[], scanned: readonly string[]) {
+  const longer = listed.length > scanned.length ? listed : scanned;
+  const at = longer.findIndex((_, position) => listed[position] !== scanned[position]);
+  return at < 0 ? [] : [`entry ${at} of ${name} is ${listed[at]}, not ${scanned[at]}`];
 }
 
 export const indexes: Feature = {
@@ -43,12 +63,8 @@ export const indexes: Feature = {
         paidAt: scan(orders, ({ paidAt }) => [paidAt]),
         order: scan(payments, ({ order }) => [order]),
       };
-      for (const [name, expected] of Object.entries(scans)) {
-        const listed = indexes[name as keyof typeof indexes];
-        const longer = listed.length > expected.length ? listed : expected;
-        const at = longer.findIndex((_, position) => listed[position] !== expected[position]);
-        if (at >= 0) yield `entry ${at} of ${name} is ${listed[at]}, not ${expected[at]}`;
-      }
+      for (const [name, scanned] of Object.entries(scans))
+        yield* compareIndex(name, indexes[name as keyof typeof indexes], scanned);
     },
     "unique terms are unique": ({ accounts, payments }) => [
       ...repeated(accounts.values().flatMap(({ email }) => (email === null ? [] : [email]))),
