@@ -211,12 +211,6 @@ export interface HeldKeyspace extends Registration {
   readonly hasHookCalls?: boolean | undefined;
 }
 
-/** How entries are written. */
-export interface PlacementRule extends ConflictRule {
-  /** Like any write, an import waits for the keys that a restore overwrites. */
-  readonly isImport?: boolean;
-}
-
 /** A cluster to restore into. */
 export interface RestoreTarget {
   /** Reads its current keys. */
@@ -231,7 +225,7 @@ export interface RestoreTarget {
   release(keyspaces: readonly HeldKeyspace[], by: RestoreHold["by"]): Promise<void>;
   /** Announces a step of the restore to a keyspace that has `needsMarks`. */
   mark(keyspace: Registration, step: RestoreStep): Promise<void>;
-  /** A dry run of `place`. Only after `inspect` may the rule be another than the default. */
+  /** A dry run of `place`. A restore may give another rule only after `inspect`. */
   check(keyspace: Registration, entries: Uint8Array, rule?: ConflictRule): Promise<PlacedEntries>;
   /** Overwrites keys in one transaction, whose limits apply. They may swap unique terms. */
   swap(keyspace: Registration, entries: Uint8Array): Promise<void>;
@@ -239,5 +233,5 @@ export interface RestoreTarget {
    * Writes entries to their current owners. Idempotent. With `keepExisting`, a key with a different
    * value is skipped instead of being a conflict.
    */
-  place(keyspace: Registration, entries: Uint8Array, rule: PlacementRule): Promise<PlacedEntries>;
+  place(keyspace: Registration, entries: Uint8Array, rule: ConflictRule): Promise<PlacedEntries>;
 }

@@ -57,6 +57,20 @@ test("an import is checked after upgrade, but exports, backups and restores are 
     if (value !== 5)
       expect(error).toMatchObject({ code: "INVALID_VALUE", issues: [{ path: ["cents"] }] });
   }
+  const tried = [
+    { key: "old", value: { cents: "kept, so not checked" } },
+    { key: "new", value: { total: 6 } },
+  ];
+  const dryRun = (...flags: string[]) =>
+    pipe(linesOf(tried), "import", "--keyspace", "orders", "--json", "--dry-run", ...flags);
+  expect(await dryRun()).toMatchObject({ code: 0 });
+  const refused = await dryRun("--overwrite");
+  expect(refused.code).toBe(1);
+  expect(JSON.parse(refused.errors).error).toMatchObject({
+    code: "INVALID_VALUE",
+    message: expect.stringContaining('on key "old"'),
+    issues: [{ path: ["cents"] }],
+  });
   expect(await orders.queryMany(["old", "new"], "cents")).toEqual([5, undefined]);
 
   expect((await run("export", "--keyspace", "orders")).output).toContain('"1lots"');

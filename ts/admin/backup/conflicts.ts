@@ -1,4 +1,4 @@
-/** The dry run of a restore. */
+/** The dry run of a restore or an import. */
 
 import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, within } from "../../base/flow/deadline.ts";
@@ -6,11 +6,15 @@ import { BACKUP_CALL_MS, PLACED_ENTRY_BYTES_MAX } from "../../base/limits.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { type Spool, timeoutForPayload } from "../../calls/rpc/spool.ts";
 import type { Host } from "../../replica/host/host.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import type { ConflictRule, PlacedReply } from "../../shard/protocol/requests.ts";
 import { MALFORMED_ENTRY, NOTHING_PLACED } from "../../shard/protocol/restore.ts";
 
 const CALL = "restore.check";
+
+/** The message of a refusal is returned, because a thrown error would lose its issues on the way. */
+type CheckReply = PlacedReply | { readonly type: "refused"; readonly message: string };
 
 interface ConflictChecksContext {
   readonly host: Host;
@@ -26,9 +30,14 @@ export class ConflictChecks {
   constructor(context: ConflictChecksContext, node: number) {
     this.context = context;
     this.node = node;
-    context.calls.handle(CALL, ({ group, entries, upload, overwrite, exact }) => {
+    context.calls.handle(CALL, ({ group, entries, upload, ...given }) => {
       const bytes = typeof upload === "string" ? context.spool.take(upload) : entries;
-      const rule = { overwrite: overwrite === true, exact: exact === true };
+      const rule = {
+        overwrite: given.overwrite === true,
+        keepExisting: given.keepExisting === true,
+        exact: given.exact === true,
+        isImport: given.isImport === true,
+      };
       return this.checkLocally(Number(group), bytes as Uint8Array, rule);
     });
   }
@@ -39,7 +48,7 @@ export class ConflictChecks {
     group: number,
     entries: Uint8Array,
     rule: ConflictRule,
-  ): Promise<PlacedReply> {
+  ): Promise<CheckReply> {
     if (leader === this.node) return this.checkLocally(group, entries, rule);
     const { calls, spool } = this.context;
     const timeoutMs = timeoutForPayload(BACKUP_CALL_MS, entries.length);
@@ -48,7 +57,7 @@ export class ConflictChecks {
         leader,
         { type: CALL, group, ...rule, ...fields },
         timeoutMs,
-      ) as Promise<PlacedReply>;
+      ) as Promise<CheckReply>;
     try {
       if (entries.length <= PLACED_ENTRY_BYTES_MAX) return await call({ entries });
       return await spool.withUpload(leader, entries, (upload) => call({ upload }));
@@ -62,7 +71,7 @@ export class ConflictChecks {
     group: number,
     entries: Uint8Array,
     rule: ConflictRule,
-  ): Promise<PlacedReply> {
+  ): Promise<CheckReply> {
     const { host } = this.context;
     const replica = host.replica(group);
     if (replica?.leading !== true) return NOTHING_PLACED;
@@ -73,6 +82,6 @@ export class ConflictChecks {
       return NOTHING_PLACED;
     const reply = machine.previewPlace(entries, rule);
     if (reply === undefined) throw new RaftKVError("BACKUP_DAMAGED", MALFORMED_ENTRY);
-    return reply;
+    return reply instanceof Refusal ? { type: "refused", message: reply.message } : reply;
   }
 }

@@ -4,7 +4,6 @@ import { isSavedGroup, savedNameOf } from "../../backup/group-names.ts";
 import type {
   HeldKeyspace,
   PlacedEntries,
-  PlacementRule,
   Registration,
   RestoreStep,
   RestoreTarget,
@@ -23,13 +22,14 @@ import {
   PLACED_ENTRY_BYTES_MAX,
 } from "../../base/limits.ts";
 import type { RestoreHold } from "../../base/restore-hold.ts";
-import { CONVERTING_GROUP, conversionError } from "../../calls/call.ts";
+import { CONVERTING_GROUP, commandError, conversionError } from "../../calls/call.ts";
 import { timeoutForPayload } from "../../calls/rpc/spool.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import { DIRECTORY_NAME, type KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { routedShards } from "../../cluster/groups/availability.ts";
 import { ELEMENT_INDEXES_LEVEL } from "../../cluster/placement/feature-level.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
+import { Refusal } from "../../replica/machine/machine.ts";
 import { GROUP_HOLD_KEY } from "../../shard/leader/group-hold.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import { indexOfInvalidTerm, TermChecks } from "../../shard/module/term-checks.ts";
@@ -177,21 +177,26 @@ export class ClusterTarget implements RestoreTarget {
     return { name, number, needsCheck, canHold: true, ...module, uniqueIndexes, now };
   }
 
-  check(
+  async check(
     keyspace: Registration,
     entries: Uint8Array,
     rule: ConflictRule = { overwrite: false },
   ): Promise<PlacedEntries> {
+    const { ports } = this;
+    if (rule.isImport) checkElements(findRegistered(ports, keyspace, "restore"), entries);
     return this.route(keyspace, entries, rule.overwrite, async (group, bytes) => {
-      const leader = await this.ports.leader(group);
-      return leader === 0 ? NOTHING_PLACED : this.ports.conflicts.check(leader, group, bytes, rule);
+      const leader = await ports.leader(group);
+      if (leader === 0) return NOTHING_PLACED;
+      const reply = await ports.conflicts.check(leader, group, bytes, rule);
+      if (reply.type !== "refused") return reply;
+      throw commandError(new Refusal("COMMAND_FAILED", reply.message), { keyspace: keyspace.name });
     });
   }
 
   async place(
     keyspace: Registration,
     entries: Uint8Array,
-    { overwrite, keepExisting, exact, isImport }: PlacementRule,
+    { overwrite, keepExisting, exact, isImport }: ConflictRule,
   ): Promise<PlacedEntries> {
     if (isImport) await this.beforeImport(keyspace, entries);
     const rule = {

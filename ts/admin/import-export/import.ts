@@ -89,10 +89,12 @@ export async function importRecords(
     if (known.needsMarks) await target.mark(known, "start");
     return known;
   };
+  const rule = { overwrite, keepExisting: !overwrite, isImport: true };
+  // Only an application's module or an index can refuse a value, and then the keyspace exists.
+  const mayRefuse = keyspace.builtIn === undefined || keyspace.indexes !== undefined;
   const write = async ({ count, entries }: ImportChunk) => {
     // Registering late keeps an unreadable input from creating a keyspace.
     registration ??= register();
-    const rule = { overwrite, keepExisting: !overwrite, isImport: true };
     const reply = await target.place(await registration, entries, rule);
     const { placed, equal, differing, kept = 0, example } = reply;
     counts.created += placed - differing;
@@ -104,6 +106,7 @@ export async function importRecords(
   };
   const send = async (chunk: ImportChunk) => {
     if (!isDryRun) await write(chunk);
+    else if (mayRefuse) await target.check({ name: keyspace.name }, chunk.entries, rule);
     counts.records += chunk.count;
     onProgress(counts.records);
   };

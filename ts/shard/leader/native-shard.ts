@@ -56,7 +56,7 @@ import type {
   StatisticsReply,
 } from "../protocol/requests.ts";
 import { EVERY_KEY } from "../protocol/requests.ts";
-import { planRestore } from "../protocol/restore.ts";
+import { importRefusal, planRestore } from "../protocol/restore.ts";
 import type { HashRange } from "../protocol/status.ts";
 import { KeyLookup } from "../read-cache/key-lookup.ts";
 import { KeyspaceFollowers, LocalReads } from "../read-cache/local-reads.ts";
@@ -640,7 +640,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     return this.leaderInfo === null ? [] : this.leadership.renewals(now);
   }
 
-  previewPlace(entries: Uint8Array, rule: ConflictRule): PlacedReply | undefined {
+  previewPlace(entries: Uint8Array, rule: ConflictRule): PlacedReply | Refusal | undefined {
     const { engine, group, range, now, module } = this;
     const writer = new Writer();
     const find = ({ key }: EntryImage) => {
@@ -649,8 +649,13 @@ export class NativeShard extends NativeMachine implements HostedShard {
       const found = readCommitted(engine, group, writer.bytes.subarray(0, writer.length));
       return found.ends !== 0 && found.ends <= now ? undefined : found;
     };
-    return planRestore({ ...rule, entries }, range, now, find, module, this.coverage.converter)
-      ?.reply;
+    const { converter } = this.coverage;
+    const plan = planRestore({ ...rule, entries }, range, now, find, module, converter);
+    for (const { key, value } of plan !== null && rule.isImport ? plan.taken : []) {
+      const refusal = importRefusal(this.keyspace, module, key, value);
+      if (refusal !== null) return refusal;
+    }
+    return plan?.reply;
   }
 
   /** Adds or forgets idempotency keys. Resolves to `false` if that may not have happened. */

@@ -46,7 +46,10 @@ export interface ConflictRule {
   readonly keepExisting?: boolean | undefined;
   /** With `overwrite`: an expired entry deletes its key. */
   readonly exact?: boolean | undefined;
-  /** The values come from an import, so the leader writes nothing if its schema refuses one. */
+  /**
+   * The values come from an import, so the leader writes nothing if its schema refuses one. Like any
+   * write, an import waits for the keys that a restore overwrites.
+   */
   readonly isImport?: boolean | undefined;
   /** The leader writes nothing unless the restore with this token still has its claim. */
   readonly owner?: string | undefined;

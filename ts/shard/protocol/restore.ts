@@ -6,8 +6,10 @@
  */
 
 import { copyValue, Reader, Writer, writeComparableValue } from "../../base/codec/index.ts";
+import type { Refusal } from "../../replica/machine/machine.ts";
 import { alarmTimes } from "../module/alarms.ts";
-import { isAmount } from "../module/command.ts";
+import { commandFailed, isAmount } from "../module/command.ts";
+import { describeThrown } from "../module/describe.ts";
 import type { ValuePerKey } from "../module/module.ts";
 import type { TermConverter } from "../module/term-converter.ts";
 import type { ShardEntry } from "./entry.ts";
@@ -109,6 +111,21 @@ export function planRestore(
   const conflicts = keepExisting ? { differing: 0, kept: differing } : { differing };
   const reply = { type: "placed", start, end, ...counts, ...conflicts, example } as const;
   return { taken: [...taken, ...leases], calls, reply };
+}
+
+/** A backup's values are not checked, because they must return whatever the running code is. */
+export function importRefusal(
+  keyspace: string,
+  module: ValuePerKey,
+  key: unknown,
+  value: unknown,
+): Refusal | null {
+  try {
+    module.checkImported?.(value);
+    return null;
+  } catch (thrown) {
+    return commandFailed(keyspace, key, describeThrown(thrown), thrown);
+  }
 }
 
 /** The entry that leaves a key to the process that has leased it, if any has. */

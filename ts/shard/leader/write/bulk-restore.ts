@@ -5,10 +5,9 @@ import { Refusal, type Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { Call } from "../../commands/calls.ts";
 import { type Answer, type EntryWriter, notYet } from "../../format/entry.ts";
-import { commandFailed } from "../../module/command.ts";
-import { describeThrown } from "../../module/describe.ts";
 import type { EntryImage } from "../../protocol/entry-codec.ts";
 import {
+  importRefusal,
   isExpired,
   MALFORMED_ENTRY,
   type PlaceCommand,
@@ -44,7 +43,7 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
   }
   for (const { key, value } of plan.taken) {
     const refusal =
-      (command.isImport ? importRefusal(context, key, value) : null) ??
+      (command.isImport ? importRefusal(context.keyspace, context.module(), key, value) : null) ??
       checks.checkRestored(key, value);
     if (refusal === null) continue;
     settled(call, refusal);
@@ -78,20 +77,6 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     },
   );
   return true;
-}
-
-/** A backup's values are not checked, because they must return whatever the running code is. */
-function importRefusal(
-  context: BulkOperationsContext,
-  key: unknown,
-  value: unknown,
-): Refusal | null {
-  try {
-    context.module().checkImported?.(value);
-    return null;
-  } catch (thrown) {
-    return commandFailed(context.keyspace, key, describeThrown(thrown), thrown);
-  }
 }
 
 /** Logs each call as the hook event of a mutation that changes nothing. */
