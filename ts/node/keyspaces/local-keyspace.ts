@@ -199,9 +199,9 @@ export class LocalKeyspace implements KeyspaceReplica {
     return this.module?.valueQuery;
   }
 
-  /** Whether calls name a function. Without the module, a call of that form is taken for one. */
+  /** Whether calls are known to name a function. A plain argument can have the same form. */
   get hasNamedCalls(): boolean {
-    return this.module === undefined || this.checks !== undefined;
+    return this.checks !== undefined;
   }
 
   /** Refuses a command that would fail on every key. @throws `INVALID_ARGUMENT` */

@@ -169,9 +169,19 @@ it("a client without the module gets issues, also in a burst, and unparsed resul
       key: ["acme", at],
       issues: [{ expected: "number" }],
     });
-  expect(await failure(() => kv.command(name, ["acme", 1], "fail"))).toMatchObject({
-    function: "fail",
-  });
+  expect(errors[0]?.function).toBe("add");
+});
+
+it("a client without the module does not take an argument for a function's name", async () => {
+  const keyspace = `${name}-unnamed`;
+  const module = { command: fail, query: fail };
+  await Promise.all(cluster.nodes.map(({ kv }) => kv.openKeyspace(keyspace, module)));
+  const kv = await client();
+  for (const argument of ["some text", { type: "reset" }]) {
+    const error = await failure(() => kv.command(keyspace, "a", argument));
+    expect(error).toMatchObject({ code: "COMMAND_FAILED", keyspace, key: "a" });
+    expect(error.function).toBeUndefined();
+  }
 });
 
 it("a follower checks a large Map again after another release has changed an entry", async () => {
