@@ -69,6 +69,8 @@ export class Validator {
 /** The schema of a model's values. It only checks: its output is discarded. */
 export class ValueCheck {
   readonly validator: Validator;
+  /** Marks a value whose upgraded form has passed. That the value itself has is no proof. */
+  private readonly upgraded = {};
 
   constructor(validator: Validator) {
     this.validator = validator;
@@ -76,9 +78,10 @@ export class ValueCheck {
 
   /** Checks `current`, the upgraded form of `stored`, unless that has passed before. */
   loaded(stored: unknown, current: unknown, name: string | undefined): void {
-    if (isObject(stored) && hasPassed(stored, this)) return;
+    const passed = current === stored ? this : this.upgraded;
+    if (isObject(stored) && hasPassed(stored, passed)) return;
     this.check(current, "stored value", name);
-    if (isObject(stored)) rememberCheck(stored, this);
+    if (isObject(stored)) rememberCheck(stored, passed);
   }
 
   /** Checks the value that a command or an alarm leaves. */

@@ -13,6 +13,7 @@ import { AwaitedRetries } from "../commands/ordering.ts";
 import type { Change } from "../format/entry.ts";
 import type { Alarm, Alarms } from "../module/alarms.ts";
 import type { EntryOwner, Shard } from "../protocol/entry.ts";
+import { copyCheck } from "./checked-values.ts";
 import {
   type Committed,
   type CommittedKey,
@@ -524,13 +525,16 @@ export class Savepoint {
   }
 
   decode(): unknown {
-    return decodeValue(this.encoded);
+    const value = decodeValue(this.encoded);
+    if (!isPrimitive(value)) copyCheck(this, value as object);
+    return value;
   }
 
   /** Saves a value. If it cannot be encoded, throws and keeps the previous value. */
   save(value: unknown): void {
     const largeMaps = largeMapsEncoded();
     const written = encodeToScratch(value);
+    copyCheck(value, this);
     this.mayBeChunked = largeMapsEncoded() > largeMaps && written.bytes[0] !== TAG.referencesFollow;
     if (this.sizeCommitted >= 0 && hasBytes(written, this.encoded)) return;
     const { bytes, length } = written;

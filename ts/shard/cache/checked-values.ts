@@ -6,6 +6,7 @@
  * discards the object. Anything else that changes a cached object must call `forgetCheck`.
  */
 import { HiddenFields } from "../../base/codec/hidden-fields.ts";
+import { isObject } from "../../base/codec/loan.ts";
 
 /** The number of times that all checks were forgotten. */
 let epoch = 0;
@@ -18,6 +19,12 @@ class Passed extends HiddenFields {
   static has(value: object, check: object): boolean {
     const record = #check in value ? value : Object.isExtensible(value) ? null : frozen.get(value);
     return record != null && record.#check === check && record.#epoch === epoch;
+  }
+
+  /** Leaves the objects of models without a schema as they are. */
+  static copy(from: unknown, to: object): void {
+    if (isObject(from) && #check in from && from.#epoch === epoch) Passed.set(to, from.#check);
+    else if (#check in to) to.#check = null;
   }
 
   static set(value: object, check: object | null): void {
@@ -43,6 +50,11 @@ export function hasPassed(value: object, check: object): boolean {
 /** Records that a value has passed a check. */
 export function rememberCheck(value: object, check: object): void {
   Passed.set(value, check);
+}
+
+/** Makes `to`, an exact copy of `from` or the holder of its encoding, count as checked alike. */
+export function copyCheck(from: unknown, to: object): void {
+  Passed.copy(from, to);
 }
 
 /** Called when a value has changed without a command. */

@@ -1,5 +1,7 @@
 /** Describes application values in error messages. These functions never throw. */
 import { isPromise } from "node:util/types";
+import { RaftKVError } from "../../base/errors.ts";
+import { describeIssues } from "../../base/standard-schema.ts";
 import { copyString } from "../../replica/machine/thrown.ts";
 
 /** Longer keys and error messages are truncated. */
@@ -13,11 +15,18 @@ export function isError(thrown: unknown): thrown is Error {
 /** Formats any thrown value for a message. */
 export function describeThrown(thrown: unknown): string {
   try {
-    if (isError(thrown)) return shorten(thrown.message || thrown.name);
+    if (isError(thrown)) return shorten(withoutIssues(thrown) || thrown.name);
     return shorten(typeof thrown === "string" ? thrown : `threw ${describeValue(thrown)}`);
   } catch {
     return "threw something that cannot be shown";
   }
+}
+
+/** The message may be logged, and a schema's issues may quote application data. */
+function withoutIssues(error: Error): string {
+  if (!(error instanceof RaftKVError)) return error.message;
+  const issues = error.issues ?? error.failures?.[0]?.issues;
+  return issues ? error.message.replace(`: ${describeIssues(issues)}. `, ". ") : error.message;
 }
 
 /** Describes a value for a type error. */

@@ -1,4 +1,5 @@
 /** A model's schemas on one node: what they accept, and what they leave alone. */
+import { once } from "node:events";
 import { type } from "arktype";
 import * as v from "valibot";
 import { expect, expectTypeOf, it, vi } from "vitest";
@@ -347,6 +348,55 @@ it("alarms and bulk commands are refused with issues, which are not logged", asy
   expect(await orders.queryMany(["a", "b"], "cents")).toEqual([1, 4]);
   expect(lines.join()).toContain("a schema refuses the new value");
   expect(JSON.stringify([lines, await fleet.admin.sysdump()])).not.toContain("s3cret");
+});
+
+it("a hook that rethrows a refusal does not get its issues logged", async () => {
+  const lines: string[] = [];
+  const log = (line: string) => void lines.push(line);
+  const { kv } = await openNode({ logger: { debug: log, info: log, warn: log, error: log } });
+  const Order = defineModel({
+    ...renamed,
+    commands: { add: { input: z.number("s3cret"), run: (order, by) => (order.cents += by) } },
+  });
+  const orders = await kv.openKeyspace("orders", Order);
+  const hook = { onCommandCommitted: async () => void (await orders.at("a").add("x" as never)) };
+  const warned = once(kv.events, "warning");
+  await (await kv.openKeyspace("source", Raw, { hook })).at("a").put({});
+  expect(await warned).toMatchObject([{ cause: { issues: [{ message: "s3cret" }] } }]);
+  expect(lines.join()).toContain('refuses the argument for add in keyspace "orders"');
+  expect(lines.join()).not.toContain("s3cret");
+});
+
+it("what upgrade makes of a value that has just passed is checked too", async () => {
+  const { kv } = await openNode();
+  const Order = defineModel({
+    ...renamed,
+    // It forgets the values that have the new shape.
+    upgrade: (order: { total?: number; cents?: number }) => ({ cents: order.total as number }),
+    commands: { reset: (order) => (order.cents = 0) },
+    queries: { cents: (order) => order.cents },
+  });
+  const order = (await kv.openKeyspace("orders", Order)).at("a");
+  const [, ...later] = await Promise.allSettled([order.reset(), order.reset(), order.reset()]);
+  const refused = { reason: { code: "INVALID_VALUE" } };
+  expect(later).toMatchObject([refused, refused]);
+  await expectCode(order.cents, "INVALID_VALUE");
+});
+
+it("a command checks its value once", async () => {
+  const { kv } = await openNode();
+  let checks = 0;
+  const Counter = defineModel({
+    schema: schemaOf<{ count: number }>((value) => {
+      checks++;
+      return { value };
+    }),
+    initial: (_key: string) => ({ count: 0 }),
+    commands: { add: (counter) => ++counter.count },
+  });
+  const counter = (await kv.openKeyspace("counters", Counter)).at("a");
+  for (let round = 0; round < 50; round++) await counter.add();
+  expect(checks).toBe(50);
 });
 
 it("the fingerprint covers schemas, but not their generated defaults", () => {
