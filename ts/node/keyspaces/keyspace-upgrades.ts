@@ -52,14 +52,14 @@ export class KeyspaceUpgrades {
   }
 
   /** What this member announces to the fleet when it binds a module. */
-  announcement(keyspace: string, { modelUpgrade }: ValuePerKey): string[] {
+  announcement(keyspace: string, opened: ValuePerKey): string[] {
     const { core } = this;
     const module = this.moduleOf(keyspace);
     // The member of a shared node announces the module that it runs.
     if (isClientNode(core.nodeId)) return [module];
     const modules = { current: [...core.modules], previous: core.previousModules };
     const token = randomBytes(6).toString("hex");
-    const marker = nextMarker(modules, module, modelUpgrade?.id ?? NO_UPGRADE, token);
+    const marker = nextMarker(modules, module, opened.modelUpgrade?.id ?? NO_UPGRADE, token);
     return marker === undefined ? [module] : [module, marker];
   }
 

@@ -66,7 +66,7 @@ export interface Put<Value = unknown> {
   readonly ttl: number | undefined;
 }
 
-/** @internal A model's `upgrade`, as its indexes need it. */
+/** A model's `upgrade`, as its indexes need it. */
 export interface ModelUpgrade {
   /** A hash of its source text and the model's `version`, by which nodes compare theirs. */
   readonly id: string;
