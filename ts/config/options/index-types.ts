@@ -94,6 +94,17 @@ export interface IndexShape<Terms = readonly Term[], IsUnique = boolean> {
 /** The shapes of indexes whose declarations the compiler does not know. */
 export type AnyIndexTerms = Readonly<Record<string, IndexShape>>;
 
+/** Refuses misspelt options, which TypeScript accepts when it infers `Indexes`. */
+export type OnlyIndexOptions<Indexes> = NoInfer<{
+  readonly [Name in keyof Indexes as [UnknownOptions<Indexes[Name]>] extends [never]
+    ? never
+    : Name]: { readonly [_ in UnknownOptions<Indexes[Name]>]: never };
+}>;
+
+type UnknownOptions<Declaration> = Declaration extends readonly unknown[]
+  ? never
+  : Exclude<keyof Declaration, "fields" | "unique">;
+
 /** The shape of each declared index, by name. A module without any may get them as an option. */
 export type IndexTerms<Value, Indexes> = [keyof Indexes] extends [never]
   ? AnyIndexTerms

@@ -5,6 +5,7 @@ import { SplitMergePolicy, type SplitMergePolicyInput } from "../../base/policy.
 import { checkNames, isRecord, optionError, validateInput } from "../../base/validation.ts";
 import type { LeaderHook } from "../../shard/module/module.ts";
 import { KEYSPACE_HOOKS } from "./checks.ts";
+import type { OnlyIndexOptions } from "./index-types.ts";
 import { RAFT_OPTION_NAMES, type RaftOptions } from "./raft-options.ts";
 
 /** The options of `openKeyspace` and `registerKeyspace`. */
@@ -22,7 +23,7 @@ export type HookOrOptions<Hook, Indexes = IndexDeclarations> =
 /** Options from whose `indexes` the compiler infers the declarations. */
 export type Declaring<Options, Indexes> = Options & {
   readonly indexes?: Indexes | IndexDeclarations | undefined;
-};
+} & { readonly indexes?: OnlyIndexOptions<Indexes> | undefined };
 
 /** Copies of the options, which have yet to be validated. */
 export interface Opening {

@@ -9,7 +9,12 @@ import { RaftKVError } from "../../base/errors.ts";
 import type { IndexDeclarations } from "../../base/indexes/definition.ts";
 import type { SchemaInput, SchemaOutput, StandardSchema } from "../../base/standard-schema.ts";
 import { checkArguments, validateInput } from "../../base/validation.ts";
-import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
+import type {
+  AnyIndexTerms,
+  FieldOf,
+  IndexTerms,
+  OnlyIndexOptions,
+} from "../../config/options/index-types.ts";
 import { copyInserted, markOwn } from "../../shard/cache/own-value.ts";
 import { CONTEXT_MEMBERS, setWorkingValue } from "../../shard/module/command.ts";
 import { describeValue, ignoreRejection } from "../../shard/module/describe.ts";
@@ -232,7 +237,7 @@ export interface ModelDefinition<
     (value: ValueOf<Initial, Schema>, name: string, context: ModelContext<K>) => void
   >;
   /** Indexes by name: a list of fields, or `{ fields, unique }`. They see values after `upgrade`. */
-  readonly indexes?: Indexes;
+  readonly indexes?: Indexes & OnlyIndexOptions<Indexes>;
 }
 
 /**

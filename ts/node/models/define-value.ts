@@ -15,7 +15,12 @@ import {
 } from "../../base/validation.ts";
 import type { OutputChecks } from "../../calls/call.ts";
 import type { CallOptions, CommandOptions } from "../../config/options/call-options.ts";
-import type { AnyIndexTerms, FieldOf, IndexTerms } from "../../config/options/index-types.ts";
+import type {
+  AnyIndexTerms,
+  FieldOf,
+  IndexTerms,
+  OnlyIndexOptions,
+} from "../../config/options/index-types.ts";
 import type { ListEntry, ListOptions, ListPage } from "../../config/options/list-options.ts";
 import type { WaitOptions } from "../../config/options/wait-options.ts";
 import { nameIn } from "../../shard/module/call-name.ts";
@@ -219,7 +224,7 @@ export function defineValue<
     /** The alarm handler. See `ValuePerKey.alarm`. */
     readonly alarm?: NonNullable<ValuePerKey<Value, Key>["alarm"]>;
     /** See `ValuePerKey.indexes`. */
-    readonly indexes?: Indexes;
+    readonly indexes?: Indexes & OnlyIndexOptions<Indexes>;
   },
 ): ValuePerKey<
   Value,

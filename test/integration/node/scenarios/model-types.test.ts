@@ -241,6 +241,21 @@ it("an { each } field names a path through a collection, and has the type of its
   });
 });
 
+it("an index has no options but fields and unique", () => {
+  const base = { initial: () => ({ n: 0 }), commands: {} };
+  void (async (kv: RaftKVFunctions) => {
+    // @ts-expect-error: a misspelt option
+    defineModel({ ...base, indexes: { n: { fields: ["n"], uniqe: true } } });
+    // @ts-expect-error: a misspelt option
+    defineValue({ commands: {}, queries: {}, indexes: { n: { fields: ["n"], uniqe: true } } });
+    const model = defineModel(base);
+    // @ts-expect-error: a misspelt option
+    await kv.openKeyspace("k", model, { indexes: { n: { fields: ["n"], uniqe: true } } });
+    // @ts-expect-error: a misspelt option
+    await openStore({ indexes: { n: { fields: ["n"], uniqe: true } } });
+  });
+});
+
 it("a model's functions cannot be async", () => {
   const initial = () => ({ n: 0 });
   // @ts-expect-error: a command
