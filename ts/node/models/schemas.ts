@@ -18,7 +18,6 @@ import {
   schemaFailure,
 } from "../../shard/module/schema-refusal.ts";
 
-/** Zod also returns a promise after a refinement has thrown. */
 const NOT_SYNCHRONOUS =
   "a schema has returned a promise. Its checks must be synchronous, and must not throw";
 
@@ -29,13 +28,20 @@ interface Convertible {
   readonly jsonSchema?: { input(options: object): unknown };
 }
 
+/** A Zod schema's own, synchronous method. */
+interface ZodMethods {
+  safeParse?(value: unknown): unknown;
+}
+
 /** One schema. Some libraries create `~standard` anew on each access. */
 export class Validator {
   private readonly standard: StandardSchema["~standard"] & Convertible;
+  private readonly zod: ZodMethods | undefined;
   private text: string | undefined;
 
   constructor(schema: StandardSchema) {
     this.standard = schema["~standard"];
+    this.zod = this.standard.vendor === "zod" ? (schema as ZodMethods) : undefined;
   }
 
   /** Returns the schema's output. @throws {SchemaViolation}, or what the schema throws */
@@ -44,7 +50,17 @@ export class Validator {
     if (result.issues) throw new SchemaViolation(subject, name, copyIssues(result.issues));
     if (result.value !== undefined || !isPromise(result)) return result.value;
     ignoreRejection(result);
+    this.rethrowHidden(value);
     throw new Error(NOT_SYNCHRONOUS);
+  }
+
+  /** Zod turns a check's exception into a rejected promise, except in its own methods. */
+  private rethrowHidden(value: unknown): void {
+    try {
+      this.zod?.safeParse?.(value);
+    } catch (thrown) {
+      if (Object(thrown).constructor?.name !== "$ZodAsyncError") throw thrown;
+    }
   }
 
   /** The library, and the structure as far as JSON Schema can express it. */

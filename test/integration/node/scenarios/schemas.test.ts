@@ -251,6 +251,7 @@ it("a schema that throws or is asynchronous fails the call", async () => {
     initial: (_key: string) => ({ count: 0 }),
     commands: {
       throws: { input: throwing, run },
+      refines: { input: z.number().refine(() => JSON.parse("{")), run },
       waits: { input: rejecting, run },
       waitsAfter: { output: rejecting, run },
     },
@@ -260,6 +261,11 @@ it("a schema that throws or is asynchronous fails the call", async () => {
   expect(await failure(counter.throws)).toMatchObject({
     code: "COMMAND_FAILED",
     cause: { message: "broken" },
+  });
+  expect(await failure(() => counter.refines(1))).toMatchObject({
+    code: "COMMAND_FAILED",
+    message: expect.stringContaining("JSON"),
+    cause: { name: "SyntaxError" },
   });
   expect((await expectCode(() => counter.waits(1), "COMMAND_FAILED")).message).toContain(
     "must be synchronous",
