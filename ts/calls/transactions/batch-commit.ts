@@ -8,7 +8,7 @@ import { BatchRefusals, type Expected, type Part, type Refused } from "./batch-r
 import type { Ticket } from "./call-order.ts";
 import { type Batched, KeyBatcher } from "./key-batcher.ts";
 import type { AttemptFailure } from "./metrics.ts";
-import { type Commit, Plan, type PlannedKey, refusalOn } from "./plan.ts";
+import { type Commit, Plan, type PlannedKey, refusalOn, violatorSite } from "./plan.ts";
 import type { RefusalForecast } from "./refusal-forecast.ts";
 import type { Reservation } from "./reservation.ts";
 import type { TimeLimit } from "./time-limit.ts";
@@ -460,7 +460,7 @@ export class BatchCommit implements Commit {
         if (insertion)
           member.commit.refused = {
             refusal: uniqueViolation(insertion),
-            site: { keyspace: insertion.keyspace },
+            site: violatorSite(insertion),
           };
       }
     }

@@ -25,6 +25,7 @@ import {
   type PlannedKey,
   refusalError,
   refusalOn,
+  violatorSite,
 } from "./plan.ts";
 import { RefusalForecast } from "./refusal-forecast.ts";
 import { Reservation } from "./reservation.ts";
@@ -443,7 +444,8 @@ export class Coordinator implements Committer {
         const key = keys[at];
         if (key !== undefined) key.thrownBy = operation;
         const failed = key?.operations[operation ?? -1];
-        throw refusalError(refusalOn(key ?? (keys[0] as PlannedKey), reply.answer, failed));
+        const { refusal, site } = refusalOn(key ?? (keys[0] as PlannedKey), reply.answer, failed);
+        throw refusalError({ refusal, site: reply.violator ? violatorSite(reply.violator) : site });
       }
       case "rejected":
         throw new RaftKVError(reply.code, reply.message, {

@@ -9,18 +9,19 @@ import {
 } from "../../base/codec/key.ts";
 import { decodeValue } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
-import { RaftKVError } from "../../base/errors.ts";
+import { isUniqueViolation, RaftKVError } from "../../base/errors.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Refusal } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import { nameIn } from "../../shard/module/call-name.ts";
 import type {
   DraftReply,
   KeyPlan,
   MemberPlan,
   Operation,
 } from "../../shard/protocol/transaction-messages.ts";
-import type { Duplicate } from "../../shard/protocol/unique-terms.ts";
+import type { Duplicate, TermInsertion } from "../../shard/protocol/unique-terms.ts";
 import {
   type CallSite,
   commandError,
@@ -94,6 +95,8 @@ export class PlannedKey {
   results: readonly PackedAnswer[] = [];
   /** The state that an interactive transaction has reached. */
   read: DraftReply | undefined;
+  /** The commands that have led to `read`. Several are not kept, as they may be large. */
+  private drafted: Operation | "several" | undefined;
   /** The uncommitted state that it started from, which earlier transactions of its batch left. */
   inherited: DraftReply | undefined;
   /** What a leader found wrong in a shared attempt: the draft, or operations by index. */
@@ -125,6 +128,19 @@ export class PlannedKey {
 
   get isId(): boolean {
     return this.keyspace.rank === IDS_RANK;
+  }
+
+  /** The transaction's command on the key, unless it has several. */
+  get soleCommand(): Operation | undefined {
+    const { drafted, operations } = this;
+    if (drafted === "several") return undefined;
+    const commands = [drafted, ...operations].filter((operation) => operation?.[0]);
+    return commands.length === 1 ? commands[0] : undefined;
+  }
+
+  /** Records a command that an interactive transaction has run. */
+  recordCommand(command: Operation): void {
+    this.drafted = this.drafted === undefined ? command : "several";
   }
 
   /** The same key without any operation or state. */
@@ -243,6 +259,25 @@ export function refusalOn(
   if (operation === undefined) return { refusal, site: { keyspace: keyspace.name } };
   const argument = keyspace.hasNamedCalls ? decodeValue(operation[1]) : undefined;
   return { refusal, site: siteOf(keyspace, copyKey(key), argument) };
+}
+
+/** The site of a unique index's refusal. */
+export function violatorSite({ keyspace, key }: Pick<TermInsertion, "keyspace" | "key">): CallSite {
+  return { keyspace, key: copyKey(key) };
+}
+
+/**
+ * Adds `function` to a unique index's refusal, if one command has written the key. The index judges
+ * only the key's final value, so the shard cannot tell.
+ */
+export function withViolatingFunction(error: unknown, keys: readonly PlannedKey[]): unknown {
+  if (!(error instanceof RaftKVError) || !isUniqueViolation(error) || error.key === undefined)
+    return error;
+  const identity = keyIdentity(error.key as Key);
+  const key = keys.find((it) => it.keyspace.name === error.keyspace && it.identity === identity);
+  const command = key?.keyspace.hasNamedCalls ? key.soleCommand : undefined;
+  const name = command && nameIn(decodeValue(command[1]));
+  return name === undefined ? error : Object.assign(error, { function: name });
 }
 
 /** The error of a transaction whose operation on a key was refused. */

@@ -21,6 +21,7 @@ import {
   type PlannedKeyspace,
   planKey,
   refusalError,
+  withViolatingFunction,
 } from "./plan.ts";
 import type { QueuedCallback } from "./reserved-batches.ts";
 import { conflict, TimeLimit } from "./time-limit.ts";
@@ -252,7 +253,7 @@ export class AtomicRun extends TransactionRun {
       const earlier = this.idKey && (await this.findEarlier());
       return earlier === undefined ? new FailedCheck(step) : earlier.result;
     }
-    const error = errorOf(commit) ?? thrown;
+    const error = withViolatingFunction(errorOf(commit) ?? thrown, plan.keys);
     if (step !== undefined && isModuleFailure(error)) Object.assign(error, { step });
     return this.earlierResultOr(error);
   }
@@ -388,6 +389,7 @@ export class CallbackRun {
         this.plan.checkSize(operation[1].length);
         const before = planned.read;
         const result = resultOf(await this.dryRun(planned, [operation]));
+        if (operation[0]) planned.recordCommand(operation);
         try {
           return parseResult(call, result, "not applied");
         } catch (error) {
@@ -547,14 +549,14 @@ export class InteractiveRun extends TransactionRun {
       if (!(await this.commitRun(run, commit))) return false;
     } catch (reason) {
       const hasDeferred = keys.some(({ operations }) => operations.length > 0);
-      if (!hasDeferred || !isCommandFailure(reason)) throw reason;
+      if (!hasDeferred || !isCommandFailure(reason)) throw withViolatingFunction(reason, keys);
       // Like an exception, the failure of a deferred command counts only if the reads were current.
       this.triesDeferred = true;
       this.history.stopBatching();
       if (await this.conclude(run, { status: "rejected", reason })) throw reason;
       return false;
     }
-    if (commit.refused !== undefined) throw errorOf(commit);
+    if (commit.refused !== undefined) throw withViolatingFunction(errorOf(commit), keys);
     return true;
   }
 

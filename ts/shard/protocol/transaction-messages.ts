@@ -211,6 +211,8 @@ export type TransactionReply =
       readonly answer: PackedAnswer;
       readonly drafts?: readonly DraftReply[];
       readonly culprit?: Culprit;
+      /** The key that violates a unique index, which may be another shard's. 0.5.0 omits it. */
+      readonly violator?: Pick<TermChange, "keyspace" | "key">;
     }
   /** The request is invalid or too large. */
   | {

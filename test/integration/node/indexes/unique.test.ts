@@ -242,8 +242,29 @@ describe("on three members", () => {
         operation.command("users", key, { set: key === taker ? "old@" : key });
       return operation.commit();
     };
-    for (const key of keys) await expect(commit(key)).rejects.toMatchObject(VIOLATION);
+    for (const key of keys)
+      await expect(commit(key)).rejects.toMatchObject({ ...VIOLATION, key, function: "set" });
     await commit("nobody");
+  });
+
+  it("names the key that a transaction fails on, and its function if there is one", async () => {
+    await users.at("named").set("named@");
+    const site = { ...VIOLATION, keyspace: "users", key: "namesake", function: "set" };
+    const taking = { set: "named@" };
+    await expect(users.at("namesake").set("named@")).rejects.toMatchObject(site);
+    const interactive = () => kv.transaction((tx) => tx.command("users", "namesake", taking));
+    const atomic = () => kv.atomic().command("users", "namesake", taking).commit();
+    for (const call of [interactive, atomic]) {
+      // The later ones share a batch.
+      const outcomes = await Promise.allSettled(range(0, 4).map(call));
+      expect(outcomes).toMatchObject(range(0, 4).map(() => ({ reason: site })));
+    }
+    const twice = kv.transaction(async (tx) => {
+      await tx.command("users", "namesake", taking);
+      await tx.command("users", "namesake", { expire: HOUR_MS });
+    });
+    await expect(twice).rejects.toMatchObject({ ...VIOLATION, key: "namesake" });
+    await expect(twice).rejects.not.toHaveProperty("function");
   });
 
   it("holds across a split, a merge and a restart", async () => {

@@ -80,14 +80,19 @@ export function checkTerms(
   if (own === NO_TERMS && request.gains === undefined && !expected?.length) return null;
   const insertions = [...(own.gains ?? []), ...(request.gains ?? [])];
   const judge = (taken: readonly TermInsertion[]): TransactionReply | undefined => {
-    if (expected === undefined)
-      return taken[0] && { type: "failed", answer: packAnswer(uniqueViolation(taken[0])) };
+    if (expected === undefined) return taken[0] && violationBy(taken[0]);
     const changes = [...(own.termChanges ?? []), ...(request.termChanges ?? [])];
     const duplicates = findDuplicates(changes, taken);
     if (duplicates.map(([place]) => place).join() === expected.join()) return undefined;
     return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals(), duplicates };
   };
   return failureOfInsertions(unique, writer, insertions, judge);
+}
+
+function violationBy(insertion: TermInsertion): TransactionReply {
+  const { keyspace, key } = insertion;
+  const answer = packAnswer(uniqueViolation(insertion));
+  return { type: "failed", answer, violator: { keyspace, key } };
 }
 
 /** `judge` returns the failure that the taken terms cause, if any. */
