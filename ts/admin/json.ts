@@ -7,6 +7,7 @@
  * cycles, and also repeated references and sparse arrays once the expansion budget is spent.
  */
 import { kindOf, objectKind } from "../base/codec/kind.ts";
+import type { ErrorDetails, RaftKVError } from "../base/errors.ts";
 import { VALUE_NESTING_MAX } from "../base/limits.ts";
 import { invalidInput, parseTime } from "./input.ts";
 import type { Json } from "./types.ts";
@@ -42,6 +43,18 @@ interface EncoderState {
 type PartEncoder = (part: object | bigint) => Json | undefined;
 /** Decodes a further tag, or returns `undefined` for any other. */
 type TagDecoder = (tag: string, json: Json) => unknown;
+
+/** Where and why a call failed, as HTTP and the CLI report it. */
+export interface ErrorFields extends Omit<ErrorDetails, "cause" | "action" | "outcome"> {
+  readonly key?: Json | undefined;
+}
+
+/** The fields of an error, with its key as tagged JSON. */
+export function errorFieldsOf(error: RaftKVError): ErrorFields {
+  const { keyspace, index, shard, group, node, budget, function: name, issues } = error;
+  const key = error.key === undefined ? undefined : toJson(error.key);
+  return { keyspace, index, shard, group, node, budget, key, function: name, issues };
+}
 
 /** Encodes a value as tagged JSON. */
 export function toJson(value: unknown): Json {

@@ -34,7 +34,9 @@ test("HTTP and the CLI report the issues", async () => {
   expect(await add(101)).toMatchObject([422, { ...site, issues: [{ path: ["cents"] }] }]);
   expect(await add(1)).toMatchObject([422, { code: "INVALID_VALUE", outcome: "applied" }]);
   const ended = await run("command", "orders", "a", '{"add":"lots"}', "--yes", "--json");
-  expect([ended.code, JSON.parse(ended.errors).error]).toMatchObject([1, argument]);
+  expect([ended.code, JSON.parse(ended.errors).error]).toMatchObject([1, { ...site, ...argument }]);
+  const unknown = await run("command", "orders", "a", '{"ad":1}', "--yes", "--json");
+  expect(JSON.parse(unknown.errors).error).toMatchObject({ code: "COMMAND_FAILED", key: "a" });
 });
 
 test("an import is checked after upgrade, but exports, backups and restores are not", async () => {
@@ -54,6 +56,7 @@ test("an import is checked after upgrade, but exports, backups and restores are 
     expect(code).toBe(1);
     const { error } = JSON.parse(errors);
     expect(error.message).toContain('on key "new"');
+    expect(error).toMatchObject({ group: "orders_0", outcome: "not applied" });
     if (value !== 5)
       expect(error).toMatchObject({ code: "INVALID_VALUE", issues: [{ path: ["cents"] }] });
   }

@@ -3,7 +3,7 @@
 import type { ServerResponse } from "node:http";
 import { encodeValue } from "../../base/codec/value.ts";
 import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
-import { toJson } from "../json.ts";
+import { errorFieldsOf } from "../json.ts";
 import { type AdminResponse, type SendPart, VALUE_TYPE } from "./route.ts";
 
 const STATUS: Partial<Record<ErrorCode, number>> = {
@@ -62,12 +62,8 @@ export function writeError(response: ServerResponse, error: unknown): void {
     error instanceof RaftKVError
       ? error
       : new RaftKVError("INTERNAL", "the request failed with an unexpected error");
-  const { code, message, action, outcome, keyspace, index, shard, group, node, budget } = known;
-  const fields = { code, message, action, outcome, keyspace, index, shard, group, node, budget };
-  const key = known.key === undefined ? undefined : toJson(known.key);
-  const text = toText({
-    error: { ...fields, key, function: known.function, issues: known.issues },
-  });
+  const { code, message, action, outcome } = known;
+  const text = toText({ error: { code, message, action, outcome, ...errorFieldsOf(known) } });
   if (response.headersSent) {
     response.destroy();
     return;

@@ -124,8 +124,7 @@ export async function importRecords(
     const imported = counts.records === 1 ? "1 record was" : `${counts.records} records were`;
     const problem = error.message.replace(/(?<![.?])$/, ".");
     const message = `${problem} ${imported} already imported; it is safe to run the import again`;
-    const { code, action, issues } = error;
-    throw new RaftKVError(code, message, { action, issues, outcome: "unknown" });
+    throw new RaftKVError(error.code, message, { ...error, outcome: "unknown" });
   }
 }
 

@@ -3,8 +3,8 @@
 import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
 import { VALUE_TYPE } from "../../admin/http/route.ts";
+import type { ErrorFields } from "../../admin/json.ts";
 import { decodeMessage } from "../../base/codec/value.ts";
-import type { RaftKVError } from "../../base/errors.ts";
 import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
 import { findAdminToken } from "../../config/options/generated-credentials.ts";
 import { findCertificateProblem } from "../../replica/addon/pem.ts";
@@ -38,14 +38,21 @@ export class CallFailed extends Error {
   readonly action: string;
   /** As `RaftKVError.outcome`. */
   readonly outcome: string | undefined;
-  /** As `RaftKVError.issues`. */
-  issues: RaftKVError["issues"];
+  /** The further fields of an error response. */
+  readonly fields: ErrorFields;
 
-  constructor(code: string, message: string, action = "retry", outcome?: string) {
+  constructor(
+    code: string,
+    message: string,
+    action = "retry",
+    outcome?: string,
+    fields: ErrorFields = {},
+  ) {
     super(message);
     this.code = code;
     this.action = action;
     this.outcome = outcome;
+    this.fields = fields;
   }
 }
 
@@ -119,18 +126,17 @@ export class Connection {
     }
     if (status === 200) return answer as T;
     const { error } = Object(answer) as { error?: Record<string, unknown> };
-    const { code = "INTERNAL", message = `answered ${status}`, action = "report" } = error ?? {};
+    const {
+      code = "INTERNAL",
+      message = `answered ${status}`,
+      action = "report",
+      outcome,
+      ...fields
+    } = error ?? {};
     const fullMessage = [message, this.adviceOnRefusal(code, String(message))]
       .filter(Boolean)
       .join("; ");
-    const failure = new CallFailed(
-      String(code),
-      fullMessage,
-      String(action),
-      error?.outcome?.toString(),
-    );
-    if (Array.isArray(error?.issues)) failure.issues = error.issues;
-    throw failure;
+    throw new CallFailed(String(code), fullMessage, String(action), outcome?.toString(), fields);
   }
 
   /** Server errors are worded for API callers. This returns the remedy for CLI users. */

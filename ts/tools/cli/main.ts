@@ -1,4 +1,5 @@
 /** The entry point of `npx raft-kv`, which manages a cluster through any node's admin server. */
+import { type ErrorFields, errorFieldsOf } from "../../admin/json.ts";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { nearestName } from "../../base/suggestions.ts";
 import { VERSION } from "../../base/version.ts";
@@ -56,14 +57,19 @@ function report(error: unknown, json: boolean): ExitCode {
   // A usage error can quote a misplaced URL with its password.
   const message = error instanceof UsageError ? text.replace(/:\/\/.*@/s, "://***@") : text;
   if (json && !(error instanceof UsageError)) {
-    const { code = null, action = null, outcome, issues } = isTyped(error) ? error : {};
-    errors.json({ error: { code, message, action, outcome, issues } }, 0);
+    const { code = null, action = null, outcome } = isTyped(error) ? error : {};
+    errors.json({ error: { code, message, action, outcome, ...fieldsOf(error) } }, 0);
   } else if (isTyped(error)) errors.line(`raft-kv: ${message} (${error.code})`);
   else errors.line(`raft-kv: ${message}`);
   if (error instanceof UsageError) return EXIT.usage;
   if (isTyped(error) || error instanceof NotConfirmed) return EXIT.failed;
   if (!json && error instanceof Error) errors.text(error.stack ?? "");
   return EXIT.failed;
+}
+
+function fieldsOf(error: unknown): ErrorFields {
+  if (error instanceof CallFailed) return error.fields;
+  return error instanceof RaftKVError ? errorFieldsOf(error) : {};
 }
 
 function isTyped(error: unknown): error is CallFailed | RaftKVError {

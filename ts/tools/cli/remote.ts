@@ -1,6 +1,7 @@
 /** The cluster interfaces of backup, restore, export and import, over HTTP. */
 
 import { randomUUID } from "node:crypto";
+import { fromJson } from "../../admin/json.ts";
 import type { IdStore } from "../../backup/id-store.ts";
 import type {
   BackupSource,
@@ -151,8 +152,9 @@ function base64(bytes: Uint8Array): string {
 }
 
 /** Rebuilds the node's error. Unknown codes, such as `NO_ANSWER`, become `BACKUP_FAILED`. */
-function toRaftKVError({ code, message, action, issues }: CallFailed): RaftKVError {
+function toRaftKVError({ code, message, action, fields }: CallFailed): RaftKVError {
   const isKnown = (ERROR_CODES as readonly string[]).includes(code);
   const known = isKnown ? (code as ErrorCode) : "BACKUP_FAILED";
-  return new RaftKVError(known, message, { action: action as ErrorAction, issues });
+  const key = fields.key === undefined ? undefined : fromJson(fields.key);
+  return new RaftKVError(known, message, { ...fields, key, action: action as ErrorAction });
 }
