@@ -13,6 +13,7 @@ import type { FleetCommand } from "../cluster/placement/commands.ts";
 import type { FleetState } from "../cluster/placement/state.ts";
 import type { SnapshotParticipant } from "../cluster/snapshots/participant.ts";
 import type { KeyHash } from "../replica/addon/engine-types.ts";
+import type { ValuePerKey } from "../shard/module/module.ts";
 import type {
   ShardCommand,
   ShardRead,
@@ -150,6 +151,10 @@ export interface AdminPorts {
   spreadHolds(): Promise<number[]>;
   /** The `restoreMarker` of a keyspace's module, if this node knows the module. */
   restoreMarker(keyspace: string): string | undefined;
+  /** Whether any member's model for a keyspace has `upgrade`. */
+  hasUpgrade(keyspace: string): boolean;
+  /** A keyspace's module, if this node knows it. */
+  moduleOf(keyspace: string): ValuePerKey | undefined;
   /** Reads a stored value from the shard that owns the key. */
   value(keyspace: string, key: Key): Promise<{ value: unknown; size: number; shard: string }>;
   /** Like `value`, but transfers only the beginning of its text. `null` for a missing key. */

@@ -188,6 +188,8 @@ export interface TargetKeyspace extends Registration {
   readonly now?: number;
   /** The unique indexes that writes are checked against. */
   readonly uniqueIndexes?: readonly IndexDefinition[];
+  /** Its model has `upgrade`, so terms must be read from what `RestoreTarget.convert` returns. */
+  readonly hasUpgrade?: true;
 }
 
 /** A keyspace to restore into. */
@@ -227,6 +229,8 @@ export interface RestoreTarget {
   mark(keyspace: Registration, step: RestoreStep): Promise<void>;
   /** A dry run of `place`. A restore may give another rule only after `inspect`. */
   check(keyspace: Registration, entries: Uint8Array, rule?: ConflictRule): Promise<PlacedEntries>;
+  /** Those of the entries whose terms `upgrade` changes, as they would be stored. @throws `MODULE_NOT_BOUND` */
+  convert(keyspace: Registration, entries: Uint8Array): Promise<Uint8Array>;
   /** Overwrites keys in one transaction, whose limits apply. They may swap unique terms. */
   swap(keyspace: Registration, entries: Uint8Array): Promise<void>;
   /**

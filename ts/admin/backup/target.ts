@@ -33,6 +33,7 @@ import { Refusal } from "../../replica/machine/machine.ts";
 import { GROUP_HOLD_KEY } from "../../shard/leader/group-hold.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
 import { indexOfInvalidTerm, TermChecks } from "../../shard/module/term-checks.ts";
+import { TermConverter } from "../../shard/module/term-converter.ts";
 import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
 import { type ConflictRule, type PlacedReply, shardRead } from "../../shard/protocol/requests.ts";
 import { NOTHING_PLACED } from "../../shard/protocol/restore.ts";
@@ -174,7 +175,22 @@ export class ClusterTarget implements RestoreTarget {
     const hasJobs = needsMarks && needsCheck && settings.hold?.by !== "restore";
     const jobs = hasJobs ? await this.ports.countJobs(name) : undefined;
     const module = { ...(needsMarks && { needsMarks, jobs }), kind: settings.builtIn?.kind };
-    return { name, number, needsCheck, canHold: true, ...module, uniqueIndexes, now };
+    const upgrade = this.ports.hasUpgrade(name) && ({ hasUpgrade: true } as const);
+    return { name, number, needsCheck, canHold: true, ...module, ...upgrade, uniqueIndexes, now };
+  }
+
+  async convert(keyspace: Registration, entries: Uint8Array): Promise<Uint8Array> {
+    const entry = findRegistered(this.ports, keyspace, "restore");
+    const upgrade = this.ports.moduleOf(entry.name)?.modelUpgrade;
+    if (upgrade === undefined) throw lacksUpgrade(entry.name);
+    const converter = new TermConverter(upgrade, indexesOf(entry).indexes);
+    const writer = new Writer();
+    for (const reader = new Reader(entries); reader.at < entries.length;) {
+      const image = decodeEntry(reader);
+      const value = converter.convert(image.value);
+      if (value !== image.value) writeBackupEntry(writer, { ...image, value });
+    }
+    return writer.copy();
   }
 
   async check(
@@ -465,6 +481,13 @@ function notBound(keyspace: string): RaftKVError {
     `there is no keyspace ${keyspace}, and no node has its code: start the application that ` +
     "calls openKeyspace with it, then restore again";
   return new RaftKVError("MODULE_NOT_BOUND", message, { keyspace });
+}
+
+function lacksUpgrade(keyspace: string): RaftKVError {
+  const message =
+    `the unique indexes of keyspace ${keyspace} cannot be checked, because this node does not run its model's ` +
+    "upgrade. Nothing was restored. Restore through a member that opens the keyspace with the latest release";
+  return new RaftKVError("MODULE_NOT_BOUND", message, { keyspace, outcome: "not applied" });
 }
 
 function noOwner(keyspace: string): RaftKVError {

@@ -109,6 +109,10 @@ export function backupRoutes(
         }),
       ),
     ),
+    postEntries("/v1/restore/convert", async (body) => {
+      const converted = await target().convert(registration(body), entries(body));
+      return { entries: Buffer.from(converted).toString("base64") };
+    }),
     postEntries("/v1/restore/swap", async (body) => {
       await target().swap(registration(body), entries(body));
       return {};

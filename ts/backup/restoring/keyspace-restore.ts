@@ -75,7 +75,7 @@ export class KeyspaceRestore {
   /** Compares the terms of unique indexes. @throws `UNIQUE_VIOLATION` */
   async unique(onRead: OnRead): Promise<void> {
     if (this.into !== undefined)
-      this.holderSteps = await planHolders(this.sides, this.into, onRead);
+      this.holderSteps = await planHolders(this.sides, this.target, this.into, onRead);
   }
 
   /** Tells a part such as a queue that its keys are being written, or have been. */

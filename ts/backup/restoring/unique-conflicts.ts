@@ -1,16 +1,16 @@
 /** Compares a backup with a keyspace's unique indexes (docs/internals/unique-indexes.md). */
 
-import type { KeyIdentity } from "../../base/codec/index.ts";
+import { type KeyIdentity, Reader, Writer } from "../../base/codec/index.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { ELEMENTS_MAX } from "../../base/indexes/elements.ts";
 import { hasEach } from "../../base/indexes/fields.ts";
 import { TermReader } from "../../base/indexes/terms.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
-import type { EntryImage } from "../../shard/protocol/entry-codec.ts";
-import type { TargetKeyspace } from "../ports.ts";
+import { type EntryImage, readEntry, writeBackupEntry } from "../../shard/protocol/entry-codec.ts";
+import type { RestoreTarget, TargetKeyspace } from "../ports.ts";
 import { DIGESTS_MAX, type Digest, DigestSet, digestOf, partsFor } from "./digest-set.ts";
 import { inSteps, type SavedHolder, tooManyHolders } from "./holder-order.ts";
-import { digestOfKey, type KeyspaceSides, type OnRead } from "./keyspace-sides.ts";
+import { digestOfKey, type KeyspaceSides, type OnRead, type SavedEntry } from "./keyspace-sides.ts";
 
 /** The keys with traded terms that a restore keeps in memory, and the size of their entries. */
 const OVERWRITTEN_MAX = 100_000;
@@ -31,11 +31,12 @@ type Side = "saved" | "current";
  */
 export async function planHolders(
   sides: KeyspaceSides,
+  target: RestoreTarget,
   into: TargetKeyspace,
   onRead: OnRead,
 ): Promise<SavedHolder[][]> {
   if (!into.uniqueIndexes?.length) return [];
-  const check = new UniqueCheck(sides, into);
+  const check = new UniqueCheck(sides, target, into);
   const holders = await check.findHolders(onRead);
   if (holders.size === 0) return [];
   const overwritten = await check.readOverwritten(holders);
@@ -45,18 +46,20 @@ export async function planHolders(
 
 class UniqueCheck {
   private readonly sides: KeyspaceSides;
+  private readonly target: RestoreTarget;
   private readonly into: TargetKeyspace;
   private readonly readers: readonly TermReader[];
 
-  constructor(sides: KeyspaceSides, into: TargetKeyspace) {
+  constructor(sides: KeyspaceSides, target: RestoreTarget, into: TargetKeyspace) {
     this.sides = sides;
+    this.target = target;
     this.into = into;
     this.readers = (into.uniqueIndexes ?? []).map((index) => new TermReader(index));
   }
 
   /** Reads both sides once for each part of the saved terms that fits in memory. */
   async findHolders(onRead: OnRead): Promise<DigestSet> {
-    const { sides, into } = this;
+    const { into } = this;
     const holders = new DigestSet();
     // Each term takes two digests.
     const parts = partsFor(2 * (await this.savedTermsMax()));
@@ -66,7 +69,7 @@ class UniqueCheck {
       };
       const saved = await this.readSavedTerms(isInPart, report(0));
       if (!into.needsCheck || saved.size === 0) continue;
-      for await (const entries of sides.currentEntries(into, report(1))) {
+      for await (const entries of this.currentEntries(report(1))) {
         for (const entry of entries) {
           const isOthers = (term: Term) =>
             saved.has(digestOf(term)) && !saved.has(digestOfClaim(term, entry));
@@ -83,7 +86,7 @@ class UniqueCheck {
     const overwritten = new Map<KeyIdentity, SavedHolder>();
     if (!this.sides.options.overwrite) return overwritten;
     let total = 0;
-    for await (const entries of this.sides.savedEntries()) {
+    for await (const entries of this.savedEntries()) {
       for (const entry of entries.filter((it) => holders.has(digestOfKey(it)))) {
         const { identity } = entry;
         // A view would keep the whole chunk alive.
@@ -107,13 +110,40 @@ class UniqueCheck {
     holders: DigestSet,
     overwritten: ReadonlyMap<KeyIdentity, SavedHolder>,
   ): Promise<void> {
-    for await (const entries of this.sides.currentEntries(this.into)) {
+    for await (const entries of this.currentEntries()) {
       for (const entry of entries) {
         const saved = overwritten.get(entry.identity);
         if (saved !== undefined) saved.currentTerms = this.termsOf(entry);
         else if (!this.sides.isDeletable(entry) && holders.has(digestOfKey(entry)))
           await this.refuseSharedTerm(entry, "current");
       }
+    }
+  }
+
+  private savedEntries(onRead?: OnRead): AsyncIterable<readonly SavedEntry[]> {
+    return this.upgraded(this.sides.savedEntries(onRead));
+  }
+
+  private currentEntries(onRead?: OnRead): AsyncIterable<readonly EntryImage[]> {
+    return this.upgraded(this.sides.currentEntries(this.into, onRead));
+  }
+
+  /** Gives entries the values whose terms leaders check. Their `bytes` stay as they are. */
+  private async *upgraded<Entry extends EntryImage>(
+    pages: AsyncIterable<readonly Entry[]>,
+  ): AsyncGenerator<readonly Entry[], void> {
+    if (!this.into.hasUpgrade) return yield* pages;
+    for await (const entries of pages) {
+      if (entries.length === 0) continue;
+      const writer = new Writer();
+      for (const entry of entries) writeBackupEntry(writer, entry);
+      const converted = await this.target.convert(this.into, writer.copy());
+      const values = new Map<KeyIdentity, unknown>();
+      for (const reader = new Reader(converted); reader.at < converted.length;) {
+        const { identity, value } = readEntry(reader);
+        values.set(identity, value);
+      }
+      yield entries.map((it) => ({ ...it, value: values.get(it.identity) ?? it.value }));
     }
   }
 
@@ -124,7 +154,7 @@ class UniqueCheck {
     const bound = perKey * (await sides.savedKeysMax());
     if (perKey === readers.length || 2 * bound < DIGESTS_MAX) return bound;
     let terms = 0;
-    for await (const entries of sides.savedEntries())
+    for await (const entries of this.savedEntries())
       for (const entry of entries) terms += this.termsOf(entry).length;
     return terms;
   }
@@ -135,7 +165,7 @@ class UniqueCheck {
     onRead: OnRead,
   ): Promise<DigestSet> {
     const saved = new DigestSet();
-    for await (const entries of this.sides.savedEntries(onRead)) {
+    for await (const entries of this.savedEntries(onRead)) {
       for (const entry of entries) {
         this.refuseInvalidTerm(entry);
         for (const term of this.termsOf(entry)) {
@@ -170,7 +200,7 @@ class UniqueCheck {
   /** Throws if another saved key has one of an entry's terms. A holder may have changed since. */
   private async refuseSharedTerm(entry: EntryImage, side: Side): Promise<void> {
     const own = new Set(this.termsOf(entry));
-    for await (const entries of this.sides.savedEntries()) {
+    for await (const entries of this.savedEntries()) {
       for (const saved of entries.filter(({ identity }) => identity !== entry.identity)) {
         const term = this.termsOf(saved).find((it) => own.has(it));
         if (term !== undefined) throw violation(this.into.name, term, saved, entry, side);

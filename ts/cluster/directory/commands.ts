@@ -4,10 +4,10 @@ import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import type {
   DirectoryState,
+  IndexRollouts,
   KeyspaceEntry,
   KeyspaceLabels,
   KeyspaceSettings,
-  RetiredIndexes,
 } from "./state.ts";
 import type { Workflow, WorkflowStep } from "./workflow.ts";
 
@@ -72,7 +72,7 @@ export interface SetKeyspaceOptions {
   readonly ifIndexVersion?: number;
   /** Omitted options are unchanged. */
   readonly options:
-    | RetiredIndexes
+    | IndexRollouts
     | (GroupOverrides &
         KeyspaceLabels &
         Partial<
@@ -83,6 +83,7 @@ export interface SetKeyspaceOptions {
             | "hold"
             | "indexes"
             | "verified"
+            | "conversion"
             | "duplicated"
             | "keepsPolicy"
             | "decisions"

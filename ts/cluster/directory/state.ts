@@ -58,15 +58,20 @@ export interface BuiltInId {
   readonly version: number;
 }
 
-/** Holds while the indexes have this version and every member has one of these markers. */
+/** Holds while the indexes have this version, no conversion has begun, and every member has one of these markers. */
 export interface VerifiedConversion {
   readonly version: number;
   readonly markers: readonly string[];
+  /** The keyspace's `conversion` before the search began. */
+  readonly conversion: string | null;
 }
 
-/** By index number, the last `upgrade` that changed its terms, of a module that does not declare it. */
-export interface RetiredIndexes {
+/** What rollouts have done to indexes, by index number. */
+export interface IndexRollouts {
+  /** The last `upgrade` that changed its terms, of a module that does not declare it. */
   readonly [index: `retired:${number}`]: string | undefined;
+  /** A member has started with this unique index before it could be searched for duplicates. */
+  readonly [index: `deferred:${number}`]: true | undefined;
 }
 
 /** A change that the automatic policy has made. */
@@ -79,7 +84,7 @@ export interface Decision {
 }
 
 /** How a keyspace is set up. Every release stores unknown fields unchanged. */
-export interface KeyspaceSettings extends GroupOverrides, RetiredIndexes {
+export interface KeyspaceSettings extends GroupOverrides, IndexRollouts {
   readonly replicas: number;
   /** Whether new shards are native. */
   readonly isKept?: boolean;
@@ -97,6 +102,8 @@ export interface KeyspaceSettings extends GroupOverrides, RetiredIndexes {
   readonly indexes?: IndexSet;
   /** Set once the indexes were found to cover the values as the model's `upgrade` shows them. */
   readonly verified?: VerifiedConversion | null;
+  /** A random token, which a leader replaces when it has values to convert. */
+  readonly conversion?: string;
   /** The unique indexes that were ready, and in which a conversion has since revealed duplicates. */
   readonly duplicated?: readonly number[];
   readonly hold?: RestoreHold | null;

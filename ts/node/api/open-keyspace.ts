@@ -43,6 +43,7 @@ export async function openKeyspace(
   }
   if (hasOtherKind(endpoint, name, module)) await access.syncIfRemoved(name);
   if (mode === "open") {
+    await access.indexes.enforceSuccessors(name, indexes, module as ValuePerKey);
     await bindModule(endpoint, name, module, hook, raftOptions);
     await access.registerIfMissing(name, fields, raftOptions, hosted);
   } else {
@@ -70,7 +71,11 @@ export async function bindKeyspace(
     indexes.length > 0 &&
     endpoint.isRegistered(name) &&
     (endpoint.isClient || endpoint.keyspaces().isInitialized);
-  if (canDeclare()) await (await endpoint.access()).indexes.checkDeclarable(name, indexes);
+  if (canDeclare()) {
+    const declared = (await endpoint.access()).indexes;
+    await declared.checkDeclarable(name, indexes);
+    if (!endpoint.isClient) await declared.enforceSuccessors(name, indexes, module as ValuePerKey);
+  }
   await inTurn(async () => {
     if (endpoint.isClient) {
       const remote = endpoint.remote();

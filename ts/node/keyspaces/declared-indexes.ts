@@ -26,14 +26,22 @@ import {
 } from "../../cluster/directory/indexes.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { ELEMENT_INDEXES_LEVEL } from "../../cluster/placement/feature-level.ts";
+import { sharedUpgrade } from "../../cluster/placement/upgrade-markers.ts";
 import { INVALID_ENTRIES, type IndexSelector } from "../../config/options/index-options.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { IndexedReply } from "../../shard/protocol/requests.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import type { Core } from "../core/core.ts";
 import { rangesOf } from "./key-pages.ts";
 import type { KeyspaceUpgrades } from "./keyspace-upgrades.ts";
-import { type BuildOutcome, type Listing, stillBuilding } from "./listing.ts";
+import {
+  type BuildOutcome,
+  type Listing,
+  type MergedPage,
+  type PagePlan,
+  stillBuilding,
+} from "./listing.ts";
 import type { Selections } from "./selection.ts";
 import type { UniqueIndexes } from "./unique-indexes.ts";
 
@@ -58,7 +66,7 @@ export interface DeclaredIndexesContext {
   readonly core: Core;
   readonly listing: Listing;
   readonly unique: UniqueIndexes;
-  readonly upgrades: Pick<KeyspaceUpgrades, "hasAny" | "isVerified">;
+  readonly upgrades: Pick<KeyspaceUpgrades, "hasAny" | "isVerified" | "latestMembers" | "defer">;
   readonly selections: Selections;
   /** The keyspace in the local directory. @throws `NO_SUCH_KEYSPACE` */
   entry(keyspace: string): KeyspaceEntry;
@@ -109,6 +117,32 @@ export class DeclaredIndexes {
     throw new RaftKVError(outcome.code, outcome.message, { keyspace: name, index });
   }
 
+  /**
+   * Enforces a module's new unique indexes before a member binds it, if they may replace another. Its
+   * `upgrade` may move terms out of that one, so that nothing would check its writes during the build.
+   */
+  async enforceSuccessors(
+    name: string,
+    indexes: readonly IndexDefinition[],
+    { modelUpgrade }: ValuePerKey,
+  ): Promise<void> {
+    const { context } = this;
+    const keyspace = context.entryIfAny(name);
+    if (modelUpgrade === undefined || keyspace === undefined) return;
+    const enforced = indexesOf(keyspace).indexes.filter(
+      ({ unique, stage }) => unique && stage !== "building",
+    );
+    const lacks = (all: readonly IndexDefinition[], index: IndexDefinition) =>
+      all.every((it) => it.name !== index.name);
+    const successors = indexes.filter((it) => it.unique && lacks(enforced, it));
+    if (successors.length === 0 || !enforced.some((it) => lacks(indexes, it))) return;
+    // If the `upgrade` is not new, the former index goes on checking all writes.
+    if (sharedUpgrade(await context.upgrades.latestMembers(name)) === modelUpgrade.id) return;
+    await context.add(name, successors);
+    for (const index of indexesOf(context.entry(name)).indexes)
+      if (!lacks(successors, index)) await context.unique.enforce(name, index);
+  }
+
   /** Adds the indexes that a keyspace lacks, and waits for their builds. @throws `INDEX_CONFLICT` */
   async declare(
     keyspace: string,
@@ -149,7 +183,8 @@ export class DeclaredIndexes {
       const violation = await this.endStages(name, index, outcome);
       if (violation === null) return;
       // The application already runs with this index, and must be able to restart.
-      if (index.stage !== undefined || isOperator) throw violation;
+      const isDeferred = context.entry(name).settings[`deferred:${index.number}`];
+      if ((index.stage !== undefined && !isDeferred) || isOperator) throw violation;
       context.core.emitWarning(violation);
     });
     await Promise.all(waits);
@@ -173,6 +208,7 @@ export class DeclaredIndexes {
     if (outcome === "complete") return unique.complete(name, index).catch(unlessRollingOut(null));
     // It must start, or the rollout could never end. Until then, leaders refuse new terms.
     await unique.enforce(name, index);
+    await this.context.upgrades.defer(keyspace, index);
     return null;
   }
 
@@ -214,6 +250,21 @@ export class DeclaredIndexes {
     if (selector.terms <= index.fields.length) return index;
     const message = `a selector has ${selector.terms} terms, but the index ${index.name} has only the fields ${describeFields(index.fields)}. Pass at most one term for each`;
     return new RaftKVError("INVALID_OPTION", message, details);
+  }
+
+  /**
+   * Reads the entry of a unique term. A conversion may have revealed a duplicate that the directory
+   * has yet to record, so it asks for a second one. @throws `INDEX_NOT_READY`
+   */
+  async lookUp(keyspace: KeyspaceEntry, plan: PagePlan, index: StoredIndex): Promise<MergedPage> {
+    const { listing, upgrades } = this.context;
+    if (!upgrades.hasAny(keyspace.name)) return listing.page(keyspace, plan, index);
+    const read = () => listing.page(keyspace, { ...plan, limit: 2 }, index);
+    let page = await read();
+    // A term that moved between two shards' replies is listed twice.
+    if (page.entries.length > 1) page = await read();
+    if (page.entries.length > 1) throw notConfirmed(keyspace.name, index.name);
+    return page;
   }
 
   /** Describes a keyspace's indexes, in the order in which they were added. */
@@ -375,7 +426,11 @@ function checkExact(entry: KeyspaceEntry, index: StoredIndex, terms: number): Ra
     const message = `get needs one term for each field of the index ${name}: ${describeFields(fields)}. Pass them as an array`;
     return new RaftKVError("INVALID_OPTION", message, details);
   }
-  if (isConfirmed(entry, index)) return null;
+  return isConfirmed(entry, index) ? null : notConfirmed(keyspace, name);
+}
+
+function notConfirmed(keyspace: string, name: string): RaftKVError {
+  const details = { keyspace, index: name, outcome: "not applied" } as const;
   const message = `the unique index ${name} of keyspace ${keyspace} is not ready: it has not been found free of duplicates. Declare it again or call createIndex, which waits for the check and lists any duplicates`;
   return new RaftKVError("INDEX_NOT_READY", message, details);
 }

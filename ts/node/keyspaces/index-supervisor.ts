@@ -137,7 +137,7 @@ export class IndexSupervisor {
     const markers = members.flatMap(({ marker }) => marker ?? []);
     const latest = await upgrades.latestMembers(name);
     if (latest.every(({ marker = "" }) => markers.includes(marker)) && !this.isStopped)
-      await set(name, { verified: { version, markers } });
+      await set(name, { verified: { version, markers, conversion: settings.conversion ?? null } });
   }
 
   private async recordDuplicates(

@@ -149,7 +149,9 @@ export abstract class KeyspaceAccess {
     const known = { hasNamedCalls: local?.hasNamedCalls, parse };
     const index = plan.index && (await this.indexes.resolve(name, plan.index, plan.call));
     if (index === undefined) await this.checkOrdered(name, plan.call);
-    return this.listing.page(this.requireEntry(name), { ...plan, ...known }, index);
+    const [keyspace, page] = [this.requireEntry(name), { ...plan, ...known }];
+    if (index && plan.index?.isExact) return this.indexes.lookUp(keyspace, page, index);
+    return this.listing.page(keyspace, page, index);
   }
 
   /** Counts or deletes keys on their leaders. @throws `NOT_ORDERED` */

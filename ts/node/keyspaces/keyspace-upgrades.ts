@@ -1,9 +1,12 @@
 /** Compares the `upgrade` functions that a keyspace's members run (docs/internals/conversions.md). */
 import { randomBytes } from "node:crypto";
+import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { within } from "../../base/flow/deadline.ts";
 import type { StoredIndex } from "../../base/indexes/definition.ts";
 import { isClientNode } from "../../base/limits.ts";
 import { shareable } from "../../base/redaction.ts";
+import { OWN_CALL } from "../../calls/call.ts";
 import type { SetKeyspaceOptions } from "../../cluster/directory/commands.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import {
@@ -22,11 +25,14 @@ import {
 } from "../../cluster/placement/upgrade-markers.ts";
 import type { ClusterUpgrades } from "../../shard/leader/shard-context.ts";
 import type { ModelUpgrade, ValuePerKey } from "../../shard/module/module.ts";
-import type { UpgradeStamp } from "../../shard/protocol/requests.ts";
+import type { IndexedReply, UpgradeStamp } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 import { commandDirectory } from "./directory-commands.ts";
 import { KeyPages, rangesOf } from "./key-pages.ts";
 import { UpgradeAudit } from "./upgrade-audit.ts";
+
+/** How long a refused write waits for a leader to confirm that a rollout is the cause. */
+const CAUSE_WAIT_MS = 500;
 
 /** This process's keyspaces. */
 interface Registry {
@@ -88,8 +94,9 @@ export class KeyspaceUpgrades {
 
   /** Whether the directory's record of a completed conversion still holds for these members. */
   isVerified(keyspace: KeyspaceEntry, members = this.members(keyspace.name)): boolean {
-    const { verified } = keyspace.settings;
+    const { verified, conversion = null } = keyspace.settings;
     if (verified?.version !== indexesOf(keyspace).version || members.length === 0) return false;
+    if (verified.conversion !== conversion) return false;
     return members.every(({ marker }) => marker !== undefined && verified.markers.includes(marker));
   }
 
@@ -109,6 +116,36 @@ export class KeyspaceUpgrades {
     return parts.reduce((sum, hashes) => sum + hashes, 0);
   }
 
+  /** Whether an index cannot cover the keyspace before the members agree on their `upgrade`. */
+  private async isBlocked(keyspace: KeyspaceEntry, index: StoredIndex): Promise<boolean> {
+    if (!this.isRollingOut(keyspace.name)) return false;
+    const pages = this.pages();
+    const signs = rangesOf(keyspace).map(async ({ start: from }) => {
+      const read = encodeValue({ type: "indexed", from, index: index.number });
+      const reply = await pages.readOwner(keyspace, from, read, OWN_CALL, CAUSE_WAIT_MS);
+      return reply !== undefined && (decodeValue(reply) as IndexedReply).needsConversion === true;
+    });
+    signs.push(this.uncoveredHashes(keyspace, index).then((hashes) => hashes > 0));
+    const found = signs.map((sign) =>
+      within(
+        sign.catch(() => false),
+        CAUSE_WAIT_MS,
+        undefined,
+      ),
+    );
+    return (await Promise.all(found)).includes(true);
+  }
+
+  /** Records that this member starts with a unique index that a rollout keeps from being searched. */
+  async defer({ name, settings }: KeyspaceEntry, { number }: StoredIndex): Promise<void> {
+    if (!isClientNode(this.core.nodeId) && !settings[`deferred:${number}`])
+      await this.set(name, { [`deferred:${number}`]: true });
+  }
+
+  private pages(): KeyPages {
+    return new KeyPages(this.core, ({ name, number }) => this.entry(name)?.number !== number);
+  }
+
   /** The audit that a leader's reply needs, if that leader runs another `upgrade` than this process. */
   auditFor(keyspace: KeyspaceEntry, index: StoredIndex, leader?: string): UpgradeAudit | null {
     const own = this.upgradeOf(keyspace.name);
@@ -120,8 +157,12 @@ export class KeyspaceUpgrades {
     const audits = this.audits.getOrInsertComputed(keyspace.name, () => new Map());
     const known = audits.get(index.number);
     if (known?.isFor(keyspace, own)) return known;
-    const pages = new KeyPages(core, ({ name, number }) => this.entry(name)?.number !== number);
-    const audit = new UpgradeAudit({ engine: core.engine, pages }, keyspace, index, own);
+    const audit = new UpgradeAudit(
+      { engine: core.engine, pages: this.pages() },
+      keyspace,
+      index,
+      own,
+    );
     audits.set(index.number, audit);
     return audit;
   }
@@ -173,9 +214,12 @@ export class KeyspaceUpgrades {
     };
     return {
       seemsVerified,
-      mayConvert: async (id) =>
-        sharedUpgrade(this.members(name)) === id &&
-        (!seemsVerified(id) || this.set(name, { verified: null })),
+      mayConvert: (id) => sharedUpgrade(this.members(name)) === id,
+      announceConversion: () => this.set(name, { conversion: randomBytes(6).toString("hex") }),
+      isBlocked: async (number) => {
+        const [keyspace, index] = this.indexOf(name, number) ?? [];
+        return !!keyspace && !!index && this.isBlocked(keyspace, index);
+      },
       affects: (id, number) => {
         const keyspace = dropping(number);
         if (keyspace !== undefined && keyspace.settings[`retired:${number}`] !== id)

@@ -36,6 +36,7 @@ import {
 import { checkListOptions, cursorOf, type ListOptions } from "../../config/options/list-options.ts";
 import type { RaftOptions } from "../../config/options/raft-options.ts";
 import { EncodedResult, Refusal } from "../../replica/machine/machine.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
 import type {
   ShardCommand,
   ShardRead,
@@ -300,7 +301,11 @@ export class NodeAdminPorts implements AdminPorts {
     return isSavedGroup(keyspace) ? undefined : this.moduleOf(keyspace)?.restoreMarker;
   }
 
-  private moduleOf(keyspace: string) {
+  hasUpgrade(keyspace: string): boolean {
+    return this.keyspaces.upgrades.hasAny(keyspace);
+  }
+
+  moduleOf(keyspace: string): ValuePerKey | undefined {
     const builtIn = this.directory().keyspaces.get(keyspace)?.settings.builtIn;
     return builtIn ? this.keyspaces.builtIns.find(builtIn) : this.keyspaces.get(keyspace).module;
   }

@@ -75,6 +75,8 @@ export class IndexCoverage {
   private standby: StandbyScan | null = null;
   /** Incremented to end the steps in flight. */
   private generation = 0;
+  /** The last generation that has announced its conversions. */
+  private announced = -1;
 
   constructor(context: IndexCoverageContext) {
     this.context = context;
@@ -229,20 +231,30 @@ export class IndexCoverage {
     if (page === null) return pause(RETRY_MS, undefined, true);
     if (page.keys.length > 0) {
       // Another release might be unable to read a converted value, or convert it back.
-      if (!(await cluster.mayConvert(converter.upgrade.id))) {
+      if (!cluster.mayConvert(converter.upgrade.id)) {
         for (const progress of due) if (!page.affected.has(progress)) progress.below = page.next;
         for (let left = AGREEMENT_POLLS; left > 0; left--) {
           await pause(AGREEMENT_POLL_MS, undefined, true);
-          if (!isCurrent() || (await cluster.mayConvert(converter.upgrade.id))) break;
+          if (!isCurrent() || cluster.mayConvert(converter.upgrade.id)) break;
         }
         return;
       }
+      if (!(await this.announce())) return pause(AGREEMENT_POLL_MS, undefined, true);
       if (!isCurrent()) return;
       const outcome = await rewriter.rewrite(page.keys);
       if (outcome === "interrupted" || !isCurrent()) return pause(RETRY_MS, undefined, true);
       this.hasFailures ||= outcome === "unstorable";
     }
     for (const progress of due) progress.below = page.next;
+  }
+
+  /** Conversions are not checked against unique indexes, so no earlier search may vouch for these. */
+  private async announce(): Promise<boolean> {
+    const { generation } = this;
+    if (this.announced === generation) return true;
+    if (!(await this.context.cluster.announceConversion())) return false;
+    this.announced = Math.max(this.announced, generation);
+    return true;
   }
 
   /** Compares the values from the indexes' common hash on. `null`: it must be read again. */
@@ -271,6 +283,11 @@ export class IndexCoverage {
       for (const progress of differing) affected.add(progress);
       if (differing.length > 0)
         keys.push({ encoded: key, converted: difference.value, version, converter });
+    }
+    // A command may have converted a value before the scan reached it.
+    if (converter.hasMetOutdated) {
+      if (!(await this.announce()) || !isCurrent()) return null;
+      converter.hasMetOutdated = false;
     }
     const next = nextHashOfPage(records);
     return { next: next >= end ? HASH_END : next, keys, affected };

@@ -229,6 +229,7 @@ export class Leadership {
               terms,
             }),
       coversOtherReleases: (index) => upgrades.coversOtherReleases(index),
+      isBlocked: (index) => upgrades.isBlocked(index),
       isSettled: (key) => shard.answerListedFromCache(key, undefined) === undefined,
       owns: (hash) => shard.owns(hash),
       // A bulk operation may be waiting for it.

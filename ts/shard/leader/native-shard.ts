@@ -78,7 +78,9 @@ const CLOCK_POLL_MS = 20;
 
 /** For a consensus group, which has no indexes. */
 const NO_UPGRADES: ClusterUpgrades = {
-  mayConvert: async () => true,
+  mayConvert: () => true,
+  announceConversion: async () => true,
+  isBlocked: async () => false,
   seemsVerified: () => false,
   affects: () => undefined,
   hasRetired: () => false,

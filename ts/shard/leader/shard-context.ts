@@ -39,8 +39,12 @@ export interface TransactionPeers {
 
 /** What the cluster knows about the `upgrade` of a shard's keyspace. None of these rejects. */
 export interface ClusterUpgrades {
-  /** Whether all members run this `upgrade`, and the directory expects values to be converted. */
-  mayConvert(id: string): Promise<boolean>;
+  /** Whether all members run this `upgrade`. */
+  mayConvert(id: string): boolean;
+  /** Voids all searches for duplicates that have begun. Returns whether it succeeded. */
+  announceConversion(): Promise<boolean>;
+  /** Whether an index can check no new term before a rollout has ended. */
+  isBlocked(index: number): Promise<boolean>;
   /** Whether all values were found converted, and no other `upgrade` has run since. It may lag. */
   seemsVerified(id: string): boolean;
   /** Reports that this `upgrade` changes the terms of a stored value. */

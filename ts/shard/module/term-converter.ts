@@ -16,6 +16,8 @@ export const UNCONVERTIBLE: unique symbol = Symbol("unconvertible");
 /** Replicas index stored values, so a value must be stored converted if its terms differ. */
 export class TermConverter {
   readonly upgrade: ModelUpgrade;
+  /** Set when a write meets a stored value whose terms differ, which it may then convert. */
+  hasMetOutdated = false;
   private readonly readers: readonly (readonly [index: number, reader: TermReader])[];
   private readonly onFailure: (() => void) | undefined;
 
@@ -61,7 +63,9 @@ export class TermConverter {
   /** A stored value as the application sees it, if it can. */
   upgraded(stored: unknown): unknown {
     try {
-      return stored === undefined ? stored : this.upgrade.run(stored);
+      const value = stored === undefined ? stored : this.upgrade.run(stored);
+      if (value !== stored) this.hasMetOutdated ||= this.differing(stored, value).length > 0;
+      return value;
     } catch {
       return stored;
     }

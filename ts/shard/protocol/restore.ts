@@ -34,9 +34,6 @@ export const NOTHING_PLACED: PlacedReply = {
 /** The refusal message for malformed entries. */
 export const MALFORMED_ENTRY = "a backup entry is malformed";
 
-/** An entry to write. If its value was converted for an index, `saved` is the one in the backup. */
-export type TakenEntry = EntryImage & { readonly saved?: unknown };
-
 type CurrentEntry = Pick<ShardEntry, "value" | "size"> &
   Partial<Pick<EntryImage, "ends" | "alarms">>;
 
@@ -55,12 +52,12 @@ export function planRestore(
   module?: ValuePerKey,
   converter?: TermConverter | null,
 ): {
-  readonly taken: readonly TakenEntry[];
+  readonly taken: readonly EntryImage[];
   readonly calls: readonly EntryImage[];
   readonly reply: PlacedReply;
 } | null {
   const calls: EntryImage[] = [];
-  const taken: TakenEntry[] = [];
+  const taken: EntryImage[] = [];
   const leases: EntryImage[] = [];
   let equal = 0;
   let differing = 0;
@@ -91,7 +88,7 @@ export function planRestore(
     const present = find(image);
     if (isExpired(image, now) && present?.value !== undefined && !exact) continue;
     const value = converter?.convert(image.value) ?? image.value;
-    const converted = value === image.value ? null : { ...image, value, saved: image.value };
+    const converted = value === image.value ? null : { ...image, value };
     if (present?.value !== undefined) {
       const winner =
         isSame(present, image) || (converted !== null && isSame(present, converted))

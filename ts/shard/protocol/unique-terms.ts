@@ -103,7 +103,15 @@ export function uniqueUnchecked(insertion: TermInsertion | undefined): Refusal {
   return new Refusal("COMMAND_FAILED", message);
 }
 
-/** The error code and the index of the two refusals above, or `null` for any other. */
+/** The refusal for a term that cannot be checked before a rollout has ended. */
+export function uniqueBlocked({ index }: TermInsertion): Refusal {
+  const message =
+    `a write could not be checked in time against the unique index ${index}, because the members ` +
+    "run different releases, and a model's upgrade changes its fields. Finish the deployment or roll it back";
+  return new Refusal("COMMAND_FAILED", message);
+}
+
+/** The error code and the index of the refusals above, or `null` for any other. */
 export function uniqueFailureOf({ code, message }: Refusal): {
   readonly code: "UNIQUE_VIOLATION" | "SHARD_BUSY";
   readonly index: string | undefined;

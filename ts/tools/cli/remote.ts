@@ -95,6 +95,10 @@ export class RemoteCluster implements BackupSource {
       },
       check: (keyspace, entries, rule = { overwrite: false }) =>
         this.send("restore/check", keyspace, entries, rule),
+      convert: async (keyspace, entries) => {
+        const reply = await this.send<{ entries: string }>("restore/convert", keyspace, entries);
+        return Buffer.from(reply.entries, "base64");
+      },
       swap: async (keyspace, entries) => {
         await this.send("restore/swap", keyspace, entries, { overwrite: true });
       },
@@ -111,12 +115,12 @@ export class RemoteCluster implements BackupSource {
     return (await this.call<{ keyspaces: TargetKeyspace[] }>(operation, { keyspaces })).keyspaces;
   }
 
-  private async send(
+  private async send<Reply = PlacedEntries>(
     operation: string,
     { name, number, owner }: Registration,
     entries: Uint8Array,
-    rule: ConflictRule,
-  ): Promise<PlacedEntries> {
+    rule?: ConflictRule,
+  ): Promise<Reply> {
     const request = { keyspace: name, number, owner, ...rule };
     if (!isLargeChunk(entries))
       return this.call(operation, { ...request, entries: base64(entries) });

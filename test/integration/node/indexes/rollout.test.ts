@@ -30,6 +30,11 @@ import {
 
 const NOT_READY = { code: "INDEX_NOT_READY", index: "email", action: "retry" };
 const VIOLATION = { code: "UNIQUE_VIOLATION", index: "email" };
+const BLOCKED = {
+  code: "SHARD_BUSY",
+  outcome: "not applied",
+  message: expect.stringContaining("Finish the deployment"),
+};
 
 let cluster: TestCluster;
 let a: TestNode;
@@ -99,10 +104,14 @@ it("is not ready during a rollout or a rollback, unless upgrade leaves its terms
   expect(changesOf(a)).toBe(before);
 
   await lead("users", a);
-  const taking = users.at("eve").address("7@", { retry: 0, timeout: 30_000 });
+  const taking = users.at("eve").address("7@", { retry: 0, timeout: 3_500 });
+  taking.catch(() => undefined);
   expect(await users.at(8).visit()).toBe(1);
   expect(await a.kv.transaction((tx) => tx.command(users, 9, "visit"))).toBe(1);
-  await expect(taking).rejects.toMatchObject({ code: "SHARD_BUSY", outcome: "not applied" });
+  await expect(taking).rejects.toMatchObject(BLOCKED);
+  await expect(
+    a.kv.transaction((tx) => tx.command(users, "eve", "address", "7@")),
+  ).rejects.toMatchObject(BLOCKED);
 
   await deploy(b, "users", New);
   await deploy(c, "users", New);
@@ -120,6 +129,18 @@ it("is not ready during a rollout or a rollback, unless upgrade leaves its terms
   await expect(email.get("ada@")).rejects.toMatchObject(NOT_READY);
   await deploy(c, "users", New);
   expect((await email.get("ada@", PATIENT))?.key).toBe("ada");
+});
+
+it("lets the last member start although the former release wrote duplicates", async () => {
+  const old = await startOld("twins", 10);
+  await old.at("eve").address("7@");
+  for (const node of [a, b]) await deploy(node, "twins", New);
+  const users = await deploy(c, "twins", New);
+  const email = users.index("email");
+  expect(await email.status()).toMatchObject({ isReady: false });
+  await expect(users.at("mallory").address("7@", PATIENT)).rejects.toMatchObject(VIOLATION);
+  await users.at("eve").address("eve@", PATIENT);
+  await eventually("a ready index", async () => (await email.status()).isReady);
 });
 
 it("reads another release's values once, however many callers there are", async () => {

@@ -1,7 +1,7 @@
 /** Indexes on a model with `upgrade`, on one node: what is converted, and what stays as it was. */
 import { join } from "node:path";
 import { Readable } from "node:stream";
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { ClusterTarget } from "../../../../ts/admin/backup/target.ts";
@@ -9,6 +9,8 @@ import { findDestination } from "../../../../ts/admin/import-export/destination.
 import { importRecords } from "../../../../ts/admin/import-export/import.ts";
 import { JsonLinesSource } from "../../../../ts/admin/import-export/json-lines.ts";
 import { defineModel, type RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
+import { DeclaredIndexes } from "../../../../ts/node/keyspaces/declared-indexes.ts";
+import { UniqueIndexes } from "../../../../ts/node/keyspaces/unique-indexes.ts";
 import { KeyRewriter } from "../../../../ts/shard/leader/write/key-rewriter.ts";
 import { linesOf } from "../../import-export/support.ts";
 import { range } from "../listing/support.ts";
@@ -263,7 +265,7 @@ it("converts and checks what an import brings", async () => {
   expect(await users.at("eve").get()).toBeUndefined();
 });
 
-it("converts what a restore brings back, whoever has its terms now", async () => {
+it("checks and orders a restore by the terms that upgrade gives its values", async () => {
   const [node, directory] = [await openNode(), join(scratchDirectory(), "backup")];
   await fillOld(node, 50);
   await node.fleet.admin.backup(directory);
@@ -275,11 +277,69 @@ it("converts what a restore brings back, whoever has its terms now", async () =>
   for (const key of range(0, 50)) await users.at(key).address(`${49 - key}@`);
   await users.at(0).address("other@");
   await users.at("eve").address("49@");
-  await node.fleet.admin.restore(directory, { overwrite: true });
-  const { entries } = await index.list({ prefix: ["49@"] });
-  expect(entries.map(({ key }) => key)).toEqual(["eve", 49]);
-  expect(await index.status()).toMatchObject({ progress: 1, isReady: false });
+  const before = changesOf(node);
+  for (const dryRun of [true, false])
+    await expect(
+      node.fleet.admin.restore(directory, { overwrite: true, dryRun }),
+    ).rejects.toMatchObject({ ...VIOLATION, outcome: "not applied" });
+  expect(changesOf(node)).toBe(before);
   await users.at("eve").remove();
-  await eventually("a ready index", async () => (await index.status()).isReady);
+  await node.fleet.admin.restore(directory, { overwrite: true });
+  expect(await index.status()).toMatchObject(READY);
   expect([await index.count(), (await index.get("7@"))?.key]).toEqual([50, 7]);
+});
+
+it("admits no duplicate between binding a renaming release and declaring its index", async () => {
+  const node = await openNode();
+  const old = await fillOld(node, 10);
+  await node.kv.createIndex("users", "mail", { fields: ["mail"], unique: true });
+  const { declare } = DeclaredIndexes.prototype;
+  let outcome: unknown;
+  const declaring = vi
+    .spyOn(DeclaredIndexes.prototype, "declare")
+    .mockImplementation(async function (this: DeclaredIndexes, ...args) {
+      outcome = await old
+        .at("eve")
+        .address("7@")
+        .catch((error: unknown) => error);
+      return declare.apply(this, args);
+    });
+  onTestFinished(() => declaring.mockRestore());
+  const users = await node.kv.openKeyspace("users", New);
+  expect(outcome).toMatchObject(VIOLATION);
+  expect(await users.index("email").status()).toMatchObject(READY);
+});
+
+it("does not serve a duplicate from a changed helper, even if a search has just missed it", async () => {
+  const node = await openNode();
+  await fillOld(node, 10);
+  const { search } = UniqueIndexes.prototype;
+  const [searched, converted] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const before = await node.kv.openKeyspace("users", New);
+  await before.at("ada").address("ada@");
+  await before.at("eve").address("Ada@");
+  // Another version of the indexes makes the supervisor search again.
+  const searching = vi
+    .spyOn(UniqueIndexes.prototype, "search")
+    .mockImplementationOnce(async function (this: UniqueIndexes, ...args) {
+      const found = await search.apply(this, args);
+      searched.resolve();
+      await converted.promise;
+      return found;
+    });
+  onTestFinished(() => searching.mockRestore());
+  await node.kv.createIndex("users", "visits", ["visits"]);
+  await searched.promise;
+  const lowering = newRelease((user: User) =>
+    user.email === "Ada@" ? { ...user, email: "ada@" } : user,
+  );
+  const index = (await node.kv.openKeyspace("users", lowering)).index("email");
+  expect(await index.count({ prefix: ["ada@"] })).toBe(2);
+  const reading = await index.get("ada@").catch((error: unknown) => error);
+  converted.resolve();
+  await eventually("the record of the conversion", () => isVerified(node));
+  expect([reading, await index.status()]).toMatchObject([
+    { code: "INDEX_NOT_READY" },
+    { isReady: false },
+  ]);
 });

@@ -30,7 +30,9 @@ async function leader() {
   );
   const coverage = new IndexCoverage({
     cluster: {
-      mayConvert: async () => false,
+      mayConvert: () => false,
+      announceConversion: async () => true,
+      isBlocked: async () => false,
       seemsVerified: () => true,
       affects: () => undefined,
       hasRetired: () => false,

@@ -27,6 +27,7 @@ function leaderWith(overrides: Partial<UniqueTermsContext> = {}) {
     owns: (hash) => hash < END,
     holdersOf: async () => ({ end: END, keys: [], isPartial: false }),
     coversOtherReleases: async () => true,
+    isBlocked: async () => false,
     isSettled: () => true,
     barrier: async () => undefined,
     hasIntentBefore: () => false,

@@ -13,6 +13,7 @@ import {
   type TermInsertion,
   termsWithout,
   type UniqueTerm,
+  uniqueBlocked,
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
@@ -70,7 +71,7 @@ export function reserveTerms(
  * Otherwise it probes once, and resolves to the attempt's failure, or to `null` if it may be logged.
  */
 export function checkTerms(
-  unique: Pick<UniqueTerms, "probe">,
+  unique: Pick<UniqueTerms, "probe" | "blockedAmong">,
   writer: string,
   own: RelayedTerms,
   request: KeyedRequest & RelayedTerms,
@@ -97,7 +98,7 @@ function violationBy(insertion: TermInsertion): TransactionReply {
 
 /** `judge` returns the failure that the taken terms cause, if any. */
 async function failureOfInsertions(
-  unique: Pick<UniqueTerms, "probe">,
+  unique: Pick<UniqueTerms, "probe" | "blockedAmong">,
   writer: string,
   insertions: readonly TermInsertion[],
   judge: (taken: readonly TermInsertion[]) => TransactionReply | undefined,
@@ -107,7 +108,11 @@ async function failureOfInsertions(
   if (findings === ENDED) return retryFor("moved");
   const failure = judge(insertions.filter((_, at) => findings[at] === FINDING.taken));
   if (failure !== undefined) return failure;
-  if (findings.includes(FINDING.unreachable)) return retryFor("moved");
+  if (findings.includes(FINDING.unreachable)) {
+    const [blocked] = await unique.blockedAmong(insertions, findings);
+    if (blocked === undefined) return retryFor("moved");
+    return { type: "failed", answer: packAnswer(uniqueBlocked(blocked)) };
+  }
   // Unlike `locked`, this reason makes the coordinator back off.
   return findings.includes(FINDING.contended) ? retryFor("outdated") : null;
 }

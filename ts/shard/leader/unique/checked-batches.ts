@@ -14,6 +14,7 @@ import {
   type TermInsertion,
   termsWithout,
   type UniqueTerm,
+  uniqueBlocked,
   uniqueUnchecked,
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
@@ -107,13 +108,6 @@ export class CheckedBatches {
   /** See `UniqueTerms.converter`. */
   get converter(): TermConverter | null {
     return this.context.unique.converter;
-  }
-
-  /** The terms that a value has only after `upgrade`. */
-  termsFromUpgrade(stored: unknown): UniqueTerm[] {
-    const { unique } = this.context;
-    const own = unique.termsOf(stored);
-    return unique.heldTermsOf(stored).filter((term) => !own.includes(term));
   }
 
   /** See `UniqueTerms.checkRestored`. */
@@ -254,7 +248,7 @@ export class CheckedBatches {
       }
       const outcome =
         epoch === unique.epoch
-          ? await this.round(first, insertions, losses, timeoutMs)
+          ? await this.round(first, insertions, losses, timeoutMs, window === null)
           : "unanswered";
       window?.leave(typeof outcome === "object");
       if (epoch !== unique.epoch) break;
@@ -276,6 +270,7 @@ export class CheckedBatches {
     insertions: readonly KeyInsertion[],
     losses: Losses,
     timeoutMs: number,
+    isBulk: boolean,
   ): Promise<Verdict | "contended" | "unanswered"> {
     const { unique, name } = this.context;
     const own = insertions.map(([, insertion]) => insertion);
@@ -287,8 +282,14 @@ export class CheckedBatches {
     const findings = await within(unique.probe(writer, own), waitMs, undefined);
     if (findings === ENDED) return "unanswered";
     const violations = violationsOf(insertions, findings);
-    if (violations === null)
-      return findings.includes(FINDING.contended) ? "contended" : "unanswered";
+    if (violations === null) {
+      // A rollout outlasts any check. A bulk step would only be sent again.
+      const blocked = isBulk ? [] : await unique.blockedAmong(own, findings);
+      if (blocked[0] === undefined)
+        return findings.includes(FINDING.contended) ? "contended" : "unanswered";
+      const refusals = refusalsOf(blocked, uniqueBlocked);
+      return { type: "timedOut", refusal: uniqueBlocked(blocked[0]), refusals };
+    }
     const refusals = refusalsOf(own, (insertion, at) =>
       findings[at] === FINDING.taken ? uniqueViolation(insertion) : null,
     );

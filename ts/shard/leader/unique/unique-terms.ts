@@ -43,6 +43,7 @@ export interface UniqueTermsContext {
   holdersOf(index: number, terms: string, range: HashRange): Promise<Holders | null>;
   /** See `ClusterUpgrades`. */
   coversOtherReleases(index: number): Promise<boolean>;
+  isBlocked(index: number): Promise<boolean>;
   /** Whether a key certainly exists: it is neither locked nor due to expire. Starts a due expiry. */
   isSettled(key: LookupKey): boolean;
   /** Proposes an empty entry. Resolves once it is applied or may have been lost. */
@@ -177,6 +178,21 @@ export class UniqueTerms {
     // The caller may be flushing, and this shard's own answer may flush again.
     await Promise.resolve();
     return this.context.probe(writer, insertions);
+  }
+
+  /** The insertions into this keyspace that a probe could not check because of a rollout. */
+  async blockedAmong(
+    insertions: readonly TermInsertion[],
+    findings: readonly Finding[],
+  ): Promise<TermInsertion[]> {
+    const unchecked = insertions.filter(
+      ({ keyspace }, at) => keyspace === this.keyspace && findings[at] === FINDING.unreachable,
+    );
+    const byIndex = Map.groupBy(unchecked, ({ term }) => partsOf(term)[0]);
+    const blocked = [...byIndex].map(async ([index, all]) =>
+      (await this.context.isBlocked(index)) ? all : [],
+    );
+    return (await Promise.all(blocked)).flat();
   }
 
   /** Serves a probe, once leadership has been confirmed. `null`: it must be sent again. */

@@ -12,7 +12,6 @@ import {
   MALFORMED_ENTRY,
   type PlaceCommand,
   planRestore,
-  type TakenEntry,
 } from "../../protocol/restore.ts";
 import { applyBulk, type BulkOperationsContext, isAnswered, resultOf } from "./bulk-entries.ts";
 
@@ -62,12 +61,8 @@ export function place(context: BulkOperationsContext, call: Call, command: Place
     call,
     () => result,
     (key, perKeyCall) => {
-      const { value, size, ends, alarms, saved } = images.get(key) as TakenEntry;
+      const { value, size, ends, alarms } = images.get(key) as EntryImage;
       const terms = checks.isEnforcing ? checks.termsOf(queues.values.refresh(key).value) : null;
-      // An overwriting restore has ordered its writes by the saved terms, and could never finish if
-      // others were refused. The index is searched for duplicates afterwards.
-      if (command.overwrite && command.owner !== undefined)
-        terms?.push(...checks.termsFromUpgrade(saved));
       if (terms !== null) checks.replaced(key, terms, value);
       key.add(perKeyCall);
       key.set(value, size);
