@@ -110,7 +110,7 @@ it("is not ready during a rollout or a rollback, unless upgrade leaves its terms
   expect(await a.kv.transaction((tx) => tx.command(users, 9, "visit"))).toBe(1);
   await expect(taking).rejects.toMatchObject(BLOCKED);
   await expect(
-    a.kv.transaction((tx) => tx.command(users, "eve", "address", "7@")),
+    a.kv.transaction((tx) => tx.command(users, "eve", { address: "7@" })),
   ).rejects.toMatchObject(BLOCKED);
 
   await deploy(b, "users", New);
