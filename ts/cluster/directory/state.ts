@@ -72,6 +72,10 @@ export interface IndexRollouts {
   readonly [index: `retired:${number}`]: string | undefined;
   /** A member has started with this unique index before it could be searched for duplicates. */
   readonly [index: `deferred:${number}`]: true | undefined;
+  /** A release with this `upgrade` has declared these unique indexes in its place. */
+  readonly [index: `replaced:${number}`]:
+    | { readonly upgrade: string; readonly by: readonly string[] }
+    | undefined;
 }
 
 /** A change that the automatic policy has made. */

@@ -66,7 +66,10 @@ export interface DeclaredIndexesContext {
   readonly core: Core;
   readonly listing: Listing;
   readonly unique: UniqueIndexes;
-  readonly upgrades: Pick<KeyspaceUpgrades, "hasAny" | "isVerified" | "latestMembers" | "defer">;
+  readonly upgrades: Pick<
+    KeyspaceUpgrades,
+    "hasAny" | "isVerified" | "latestMembers" | "defer" | "recordReplacement"
+  >;
   readonly selections: Selections;
   /** The keyspace in the local directory. @throws `NO_SUCH_KEYSPACE` */
   entry(keyspace: string): KeyspaceEntry;
@@ -135,9 +138,12 @@ export class DeclaredIndexes {
     const lacks = (all: readonly IndexDefinition[], index: IndexDefinition) =>
       all.every((it) => it.name !== index.name);
     const successors = indexes.filter((it) => it.unique && lacks(enforced, it));
-    if (successors.length === 0 || !enforced.some((it) => lacks(indexes, it))) return;
+    const former = enforced.filter((it) => lacks(indexes, it));
+    if (successors.length === 0 || former.length === 0) return;
     // If the `upgrade` is not new, the former index goes on checking all writes.
     if (sharedUpgrade(await context.upgrades.latestMembers(name)) === modelUpgrade.id) return;
+    const by = successors.map((it) => it.name);
+    await context.upgrades.recordReplacement(name, former, { upgrade: modelUpgrade.id, by });
     await context.add(name, successors);
     for (const index of indexesOf(context.entry(name)).indexes)
       if (!lacks(successors, index)) await context.unique.enforce(name, index);

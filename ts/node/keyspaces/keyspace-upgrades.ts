@@ -12,6 +12,7 @@ import { indexesOf } from "../../cluster/directory/indexes.ts";
 import {
   DIRECTORY_NAME,
   type DirectoryState,
+  type IndexRollouts,
   type KeyspaceEntry,
 } from "../../cluster/directory/state.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
@@ -119,6 +120,7 @@ export class KeyspaceUpgrades {
   /** Whether an index cannot cover the keyspace before the members agree on their `upgrade`. */
   private async isBlocked(keyspace: KeyspaceEntry, index: StoredIndex): Promise<boolean> {
     if (!this.isRollingOut(keyspace.name)) return false;
+    if (this.isBeingReplaced(keyspace, index)) return true;
     const pages = this.pages();
     const signs = rangesOf(keyspace).map(async ({ start: from }) => {
       const read = encodeValue({ type: "indexed", from, index: index.number });
@@ -140,6 +142,27 @@ export class KeyspaceUpgrades {
   async defer({ name, settings }: KeyspaceEntry, { number }: StoredIndex): Promise<void> {
     if (!isClientNode(this.core.nodeId) && !settings[`deferred:${number}`])
       await this.set(name, { [`deferred:${number}`]: true });
+  }
+
+  /** Records that a release with this `upgrade` declares some unique indexes in place of others. */
+  async recordReplacement(
+    keyspace: string,
+    former: readonly StoredIndex[],
+    replacement: NonNullable<IndexRollouts[`replaced:${number}`]>,
+  ): Promise<void> {
+    const options = former.map(({ number }) => [`replaced:${number}`, replacement]);
+    await this.command(keyspace, Object.fromEntries(options));
+  }
+
+  /** Whether a rollout or rollback is replacing a unique index, or another one with it. */
+  private isBeingReplaced(keyspace: KeyspaceEntry, index: StoredIndex): boolean {
+    const { name, settings } = keyspace;
+    if (!this.isRollingOut(name)) return false;
+    return indexesOf(keyspace).indexes.some(({ number }) => {
+      const replacement = settings[`replaced:${number}`];
+      if (!this.members(name).some(({ id }) => id === replacement?.upgrade)) return false;
+      return number === index.number || replacement?.by.includes(index.name);
+    });
   }
 
   private pages(): KeyPages {
@@ -216,6 +239,15 @@ export class KeyspaceUpgrades {
       seemsVerified,
       mayConvert: (id) => sharedUpgrade(this.members(name)) === id,
       announceConversion: () => this.set(name, { conversion: randomBytes(6).toString("hex") }),
+      belongsToOtherRelease: (number) => {
+        const [keyspace, index] = this.indexOf(name, number) ?? [];
+        return (
+          !!keyspace &&
+          !!index &&
+          !this.declares(name, index) &&
+          this.isBeingReplaced(keyspace, index)
+        );
+      },
       isBlocked: async (number) => {
         const [keyspace, index] = this.indexOf(name, number) ?? [];
         return !!keyspace && !!index && this.isBlocked(keyspace, index);
@@ -248,12 +280,15 @@ export class KeyspaceUpgrades {
 
   /** Returns whether it succeeded. */
   private set(name: string, options: SetKeyspaceOptions["options"]): Promise<boolean> {
-    const { id } = this.core.group(DIRECTORY_NAME) as FleetGroup;
-    const command = { type: "setKeyspaceOptions", name, options } as const;
-    return commandDirectory(this.core, id, command).then(
+    return this.command(name, options).then(
       () => true,
       () => false,
     );
+  }
+
+  private command(name: string, options: SetKeyspaceOptions["options"]): Promise<unknown> {
+    const { id } = this.core.group(DIRECTORY_NAME) as FleetGroup;
+    return commandDirectory(this.core, id, { type: "setKeyspaceOptions", name, options });
   }
 
   private entry(name: string): KeyspaceEntry | undefined {

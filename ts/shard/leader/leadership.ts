@@ -220,7 +220,7 @@ export class Leadership {
     return new UniqueTerms({
       keyspace: shard.keyspace,
       holdersOf: async (index, terms, { start, end }) =>
-        this.coverage.coveredBelow(index) < HASH_END
+        this.coverage.coveredBelow(index) < HASH_END || upgrades.belongsToOtherRelease(index)
           ? null
           : readHolders(engine, group, {
               start,

@@ -80,6 +80,7 @@ const CLOCK_POLL_MS = 20;
 const NO_UPGRADES: ClusterUpgrades = {
   mayConvert: () => true,
   announceConversion: async () => true,
+  belongsToOtherRelease: () => false,
   isBlocked: async () => false,
   seemsVerified: () => false,
   affects: () => undefined,

@@ -43,6 +43,8 @@ export interface ClusterUpgrades {
   mayConvert(id: string): boolean;
   /** Voids all searches for duplicates that have begun. Returns whether it succeeded. */
   announceConversion(): Promise<boolean>;
+  /** Whether a unique index is that of another release, so that this one keeps its terms elsewhere. */
+  belongsToOtherRelease(index: number): boolean;
   /** Whether an index can check no new term before a rollout has ended. */
   isBlocked(index: number): Promise<boolean>;
   /** Whether all values were found converted, and no other `upgrade` has run since. It may lag. */

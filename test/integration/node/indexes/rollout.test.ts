@@ -131,6 +131,21 @@ it("is not ready during a rollout or a rollback, unless upgrade leaves its terms
   expect((await email.get("ada@", PATIENT))?.key).toBe("ada");
 });
 
+it("lets no two releases give out a term while one's unique index replaces the other's", async () => {
+  const old = await startOld("swapped", 0);
+  const guarded = { ...Old, indexes: { mail: { fields: ["mail"], unique: true } } };
+  for (const node of cluster.nodes) await deploy(node, "swapped", guarded as typeof Old);
+  const users = await deploy(a, "swapped", New);
+  // Without values, neither leader has anything to convert.
+  await lead("swapped", a, c);
+  const claims = range(0, 16).map((key) => old.at(key).address("same@", { retry: 0 }));
+  for (const claim of await Promise.allSettled(claims))
+    expect(claim).toMatchObject({ reason: BLOCKED });
+  for (const node of [b, c]) await deploy(node, "swapped", New);
+  await users.at(0).address("same@", PATIENT);
+  await expect(users.at(1).address("same@", PATIENT)).rejects.toMatchObject(VIOLATION);
+});
+
 it("lets the last member start although the former release wrote duplicates", async () => {
   const old = await startOld("twins", 10);
   await old.at("eve").address("7@");

@@ -32,6 +32,7 @@ async function leader() {
     cluster: {
       mayConvert: () => false,
       announceConversion: async () => true,
+      belongsToOtherRelease: () => false,
       isBlocked: async () => false,
       seemsVerified: () => true,
       affects: () => undefined,
