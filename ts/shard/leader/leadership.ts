@@ -229,7 +229,8 @@ export class Leadership {
               terms,
             }),
       coversOtherReleases: (index) => upgrades.coversOtherReleases(index),
-      isBlocked: (index) => upgrades.isBlocked(index),
+      // A check holds its key, for which this shard's own conversion may be waiting.
+      isBlocked: async (index) => this.coverage.needsConversion(index) || upgrades.isBlocked(index),
       isSettled: (key) => shard.answerListedFromCache(key, undefined) === undefined,
       owns: (hash) => shard.owns(hash),
       // A bulk operation may be waiting for it.

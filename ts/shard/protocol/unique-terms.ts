@@ -103,11 +103,11 @@ export function uniqueUnchecked(insertion: TermInsertion | undefined): Refusal {
   return new Refusal("COMMAND_FAILED", message);
 }
 
-/** The refusal for a term that cannot be checked before a rollout has ended. */
+/** The refusal for a term that cannot be checked before a rollout and its conversion have ended. */
 export function uniqueBlocked({ index }: TermInsertion): Refusal {
   const message =
-    `a write could not be checked in time against the unique index ${index}, because the members ` +
-    "run different releases, and a model's upgrade changes its fields. Finish the deployment or roll it back";
+    `a write could not be checked in time against the unique index ${index}, because a model's ` +
+    "upgrade changes its fields. Finish the deployment or roll it back, and retry once the index is ready";
   return new Refusal("COMMAND_FAILED", message);
 }
 

@@ -343,3 +343,28 @@ it("does not serve a duplicate from a changed helper, even if a search has just 
     { isReady: false },
   ]);
 });
+
+it("refuses a new term at once while its check would hold up the conversion of its key", async () => {
+  const node = await openNode();
+  const old = await fillOld(node, 10);
+  await node.kv.createIndex("users", "email", { fields: ["email"], unique: true });
+  const { rewrite } = KeyRewriter.prototype;
+  let outcome: Promise<unknown> | undefined;
+  const rewriting = vi
+    .spyOn(KeyRewriter.prototype, "rewrite")
+    .mockImplementationOnce(async function (this: KeyRewriter, keys) {
+      outcome = old
+        .at(7)
+        .address("new@", { retry: 0 })
+        .catch((error: unknown) => error);
+      await outcome;
+      return rewrite.call(this, keys);
+    });
+  onTestFinished(() => rewriting.mockRestore());
+  await node.kv.openKeyspace("users", New);
+  expect(await outcome).toMatchObject({
+    code: "SHARD_BUSY",
+    outcome: "not applied",
+    message: expect.stringContaining("upgrade changes its fields"),
+  });
+});

@@ -43,6 +43,7 @@ export interface UniqueTermsContext {
   holdersOf(index: number, terms: string, range: HashRange): Promise<Holders | null>;
   /** See `ClusterUpgrades`. */
   coversOtherReleases(index: number): Promise<boolean>;
+  /** Whether waiting is futile, because of a rollout or a conversion. */
   isBlocked(index: number): Promise<boolean>;
   /** Whether a key certainly exists: it is neither locked nor due to expire. Starts a due expiry. */
   isSettled(key: LookupKey): boolean;
