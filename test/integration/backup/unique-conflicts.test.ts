@@ -67,6 +67,19 @@ describe.each([
     expect(await node.fleet.admin.abandonRestore()).toEqual([]);
   });
 
+  it("undoes the trades that the application makes until its keys are blocked", async () => {
+    const { content, saved, reassign, restore } = await savedAccounts(20);
+    await reassign((at) => (at < 10 ? at ^ 1 : at));
+    const { hold } = ClusterTarget.prototype;
+    using holding = vi.spyOn(ClusterTarget.prototype, "hold");
+    holding.mockImplementationOnce(async function (this: ClusterTarget, ...given) {
+      await reassign((at) => (at < 10 ? at : at ^ 1));
+      return hold.apply(this, given);
+    });
+    expect((await restore(mode)).keyspaces).toMatchObject([{ overwritten: 10, equal: 10 }]);
+    expect(await content()).toEqual(saved);
+  });
+
   it("loses no key if the application takes a term meanwhile", async () => {
     const { node, store, content, saved, reassign, restore } = await savedAccounts(20);
     await reassign((at) => at + 1);

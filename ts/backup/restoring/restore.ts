@@ -142,6 +142,9 @@ class Restore {
       throw error;
     }
     try {
+      // Until the hold, the application could still move unique terms among the overwritten keys.
+      const blocked = this.restores.filter(({ sides }) => sides.options.overwrite);
+      await this.step("unique", blocked);
       const ids = await this.planIds();
       for (const restore of this.restores) await restore.mark("start");
       await ids.begin();
