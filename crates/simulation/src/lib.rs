@@ -9,6 +9,7 @@
 
 mod availability;
 mod calls;
+mod churned_shards;
 mod clients;
 mod clock;
 mod data_loss;

@@ -1,35 +1,15 @@
 //! Adds shards to the shared group and removes them, beside the shards that have client load.
 
-use std::collections::BTreeSet;
-use std::ops::Range;
-use std::sync::Arc;
-
 use futures::future::join;
-use parking_lot::Mutex;
+
 use raft_kv_state::{Amount, Change, Commands, Entry, Mutation, Section};
 use rand::RngExt;
 
+use crate::churned_shards::FIRST_SHARD;
 use crate::native::{SHARED_GROUP, descriptor};
 use crate::nemesis::leads;
 use crate::process::Process;
 use crate::simulation::Simulation;
-
-const FIRST_SHARD: u32 = 200;
-
-/// The shards that come and go.
-#[derive(Default)]
-pub struct Churn {
-    count: u32,
-    /// Those whose removal was acknowledged.
-    removed: Arc<Mutex<BTreeSet<u32>>>,
-}
-
-impl Churn {
-    /// All that were ever asked for.
-    pub fn shards(&self) -> Range<u32> {
-        FIRST_SHARD..FIRST_SHARD + self.count
-    }
-}
 
 /// Adds a shard and gives it a key, so that it needs a snapshot.
 async fn add(process: &Process, shard: u32) {

@@ -12,6 +12,7 @@ use raft_kv_state::without;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+use crate::churned_shards::Churn;
 use crate::clock::{MILLISECOND, SECOND, Time};
 use crate::facts::{Fact, Log, LogEntry, ReadPath};
 use crate::invariants::{Invariant, all};
@@ -20,7 +21,7 @@ use crate::network::{LATENCY_MIN, Network, NodeIndex};
 use crate::node::ProcessHandle;
 use crate::plan::{CLOCK_DRIFT_PPM_MAX, Conditions, Plan, Trap};
 use crate::process::{Common, Process, ProcessConfig};
-use crate::shard_churn::Churn;
+
 use crate::trace::{Trace, hash_of};
 
 /// The sampling interval for short logs. A sample reads every entry, so longer logs are sampled
