@@ -155,7 +155,8 @@ function runOnce(
       return queryFailed(keyspace, entry, `it changed its value, which is read-only. ${REMEDY}`);
     }
     counter.load += load;
-    observer?.answered?.(value, size, key, argument, ret);
+    // The query may have changed its copy of the key.
+    observer?.answered?.(value, size, entry.key, argument, ret);
     return copy;
   } catch (thrown) {
     ignoreRejection(thrown);
