@@ -5,8 +5,8 @@ import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
 import { ShardIdCalls } from "../../../ts/admin/backup/shard-ids.ts";
 import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import { upgradeText } from "../../../ts/admin/format.ts";
-import * as upgrade from "../../../ts/admin/operations/upgrade.ts";
 import type { AdminPorts } from "../../../ts/admin/ports.ts";
+import { PREVIOUS_RELEASE } from "../../../ts/cluster/placement/feature-level.ts";
 import { groupById } from "../../../ts/cluster/placement/state.ts";
 import { type DataModule, openStore, type RestoreOptions } from "../../../ts/index.ts";
 import { NodeAdminPorts } from "../../../ts/node/wiring/admin-ports.ts";
@@ -18,7 +18,6 @@ import { adderModule } from "../node/support/modules.ts";
 import { scratchDirectory } from "../node/support/nodes.ts";
 import { fleetOf } from "../node/support/placement.ts";
 
-const { upgradeView } = upgrade;
 const BRIEFLY = { timeout: 300 };
 
 let cluster: TestCluster;
@@ -223,10 +222,13 @@ test.each([true, false])(
 test("status offers no rollback while a restore is unfinished", async () => {
   const { admin, start } = await openSaved("rollback");
   // A new cluster starts at its own level, which may rule out a rollback for good.
-  vi.spyOn(upgrade, "upgradeView").mockImplementation((fleet) => ({
-    ...upgradeView(fleet),
-    rollbackTo: "0.5.0",
-  }));
+  const member = lifecycleOf(cluster.nodes[0]!);
+  vi.spyOn(Object.getPrototypeOf(member.adminPorts()) as AdminPorts, "fleet").mockImplementation(
+    () => ({
+      ...member.core().fleet,
+      featureLevel: PREVIOUS_RELEASE.level,
+    }),
+  );
   const resume = await start({ overwrite: true });
   const during = (await admin.status()).upgrade!;
   expect(during.rollbackTo).toBeNull();
