@@ -78,6 +78,8 @@ describe.runIf(existsSync(COUNTERS))("the event loop", () => {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, YIELD_AFTER_MS + 1);
       return lookUp.apply(this, sought);
     });
+    // A turn that opening the keyspace still awaits would end before the one below.
+    await setImmediate();
     const readBeforeTurn = setImmediate().then(() => slow.mock.calls.length);
     for (const key of KEYS.slice(0, 10)) expect(await keyspace.query(key, null)).toBe(ENTRIES);
     expect(await readBeforeTurn).toBeLessThanOrEqual(2);

@@ -47,7 +47,7 @@ let unexpectedErrors: unknown[] = [];
 beforeAll(async () => {
   const opened = await open({ heartbeatInterval: 100, electionTimeout: 600 });
   engine = opened.engine;
-  await engine.createGroup(GROUP, new Uint8Array([1]));
+  await engine.createGroup(GROUP, new TextEncoder().encode("machine"));
   expectProgress = async (number) => {
     const records = record(GROUP, 0, new TextEncoder().encode(`mark ${number}`));
     engine.submit(records, records.length, number);
