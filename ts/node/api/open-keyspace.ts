@@ -1,5 +1,6 @@
 /** Opens a keyspace: validates and binds its module, registers it and declares its indexes. */
 
+import { isTransient } from "../../base/errors.ts";
 import { inTurn } from "../../calls/call.ts";
 import type { BuiltInId } from "../../cluster/directory/state.ts";
 import {
@@ -16,6 +17,7 @@ import {
 } from "../../config/options/raft-options.ts";
 import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
 import { ClientKeyspaces, checkClientBinding } from "../client/client-keyspaces.ts";
+import type { BoundCode } from "../keyspaces/local-keyspace.ts";
 import { type OpenRequest, openRequest } from "../keyspaces/open-request.ts";
 import type { NodeOrClient } from "./keyspace-resolver.ts";
 
@@ -83,11 +85,37 @@ export async function bindKeyspace(
       return remote.bind(name, module as ValuePerKey);
     }
     // Before `init` there is no directory to ask.
-    if (hasOtherKind(endpoint, name, module) && endpoint.keyspaces().isInitialized)
+    const keyspaces = endpoint.keyspaces();
+    const mayMoveTerms =
+      (module as ValuePerKey).modelUpgrade !== undefined && indexes.some(({ unique }) => unique);
+    if (mayMoveTerms && !keyspaces.isInitialized)
+      return keyspaces.defer(name, { code: codeOf(module, hook, own), indexes });
+    if (hasOtherKind(endpoint, name, module) && keyspaces.isInitialized)
       await (await endpoint.service()).syncIfRemoved(name);
     await bindModule(endpoint, name, module, hook, own);
   });
   if (canDeclare()) await (await endpoint.access()).indexes.declare(name, indexes);
+}
+
+/**
+ * Binds the models that had to wait for the directory, because their unique indexes may replace
+ * others. A refused one is dropped, so that it fails only one call of `init`.
+ */
+export async function bindDeferred(endpoint: NodeOrClient): Promise<void> {
+  const keyspaces = endpoint.member().keyspaces();
+  for (const [name, binding] of keyspaces.deferred) {
+    const { code, indexes } = binding;
+    const isLatest = () => keyspaces.deferred.get(name) === binding;
+    try {
+      const declared = (await endpoint.access()).indexes;
+      if (keyspaces.isRegistered(name)) await declared.checkDeclarable(name, indexes);
+      await declared.enforceSuccessors(name, indexes, code.module);
+      if (isLatest()) await keyspaces.bind(name, code, "replaced");
+    } catch (error) {
+      if (isLatest() && !isTransient(error)) keyspaces.deferred.delete(name);
+      throw error;
+    }
+  }
 }
 
 /** A module of a different kind is rejected, unless the keyspace has been removed. */
@@ -105,8 +133,11 @@ async function bindModule(
   former: "replaced" | "stays" = "replaced",
 ): Promise<void> {
   const keyspaces = endpoint.member().keyspaces();
+  await keyspaces.bind(name, codeOf(module, hook, options), former);
+}
+
+function codeOf(module: unknown, hook: unknown, options: RaftOptions | undefined): BoundCode {
   const { expiry = null, localReads } = options ?? {};
   if (localReads === true) checkModuleVersion(module as ValuePerKey);
-  const code = { module: module as ValuePerKey, hook: hook as LeaderHook | null };
-  await keyspaces.bind(name, { ...code, expiry, localReads }, former);
+  return { module: module as ValuePerKey, hook: hook as LeaderHook | null, expiry, localReads };
 }

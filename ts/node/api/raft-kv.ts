@@ -60,7 +60,7 @@ import { Keyspace, UNORDERED } from "./keyspace.ts";
 import type { NodeOrClient } from "./keyspace-resolver.ts";
 import type { WithIndexes } from "./keyspace-types.ts";
 import { NamedKeyspace } from "./named-keyspace.ts";
-import { bindKeyspace, openKeyspace } from "./open-keyspace.ts";
+import { bindDeferred, bindKeyspace, openKeyspace } from "./open-keyspace.ts";
 import { planSnapshot, type Snapshot, type SnapshotSource } from "./snapshot.ts";
 import { NodeTransactionHost } from "./transaction-host.ts";
 import { AtomicOperation, type NoResults, Transaction } from "./transactions.ts";
@@ -104,11 +104,13 @@ export class RaftKVFunctions {
    * Connects this node to the keyspace directory. Idempotent, and unnecessary on a client.
    *
    * @throws `NOT_ACTIVE` before `RaftFleet.activate`.
+   * @throws `INDEX_CONFLICT` and the other errors of a binding that `bindKeyspace` has left to it.
    */
   async init(): Promise<void> {
     await scheduler.yieldIfDue();
-    if (this.endpoint.isClient) this.endpoint.gateway();
-    else await this.endpoint.init();
+    if (this.endpoint.isClient) return void this.endpoint.gateway();
+    await this.endpoint.init();
+    await bindDeferred(this.endpoint);
   }
 
   /**
@@ -215,6 +217,7 @@ export class RaftKVFunctions {
   /**
    * Binds a module to a keyspace without creating it. Rebinding works as in `openKeyspace`. So do
    * indexes if the keyspace exists and `init` has finished; otherwise the call that opens it adds them.
+   * Before `init`, a model with `upgrade` and a unique index is only recorded, and `init` binds it.
    *
    * @param name - The keyspace, which need not exist yet.
    * @param module - The commands and queries on one key's value.

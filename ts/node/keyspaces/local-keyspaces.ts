@@ -1,6 +1,7 @@
 /** The registry of a node's keyspaces. */
 
 import { RaftKVError } from "../../base/errors.ts";
+import type { IndexDefinition } from "../../base/indexes/definition.ts";
 import { STARTING_CALL } from "../../calls/call.ts";
 import type { DirectoryReplies } from "../../cluster/directory/commands.ts";
 import { directoryModule } from "../../cluster/directory/directory.ts";
@@ -39,6 +40,12 @@ export interface Gateway {
   readonly keyspaces: LocalKeyspaces;
 }
 
+/** A binding that takes effect in `init`, and the indexes that came with it. */
+export interface DeferredBinding {
+  readonly code: BoundCode;
+  readonly indexes: readonly IndexDefinition[];
+}
+
 /** Without an image, every command would encode the whole state to check that it is storable. */
 const IDENTITY_IMAGE: StateImage<DirectoryState> = {
   pack: (state) => state,
@@ -58,6 +65,8 @@ export class LocalKeyspaces implements KeyspacesPort {
   private readonly core: Core;
   readonly byName = new Map<string, LocalKeyspace>();
   readonly byNumber = new Map<number, LocalKeyspace>();
+  /** By keyspace. A later binding supersedes one. */
+  readonly deferred = new Map<string, DeferredBinding>();
   /** Directory entries already processed. Entries are immutable, so identity detects changes. */
   private readonly followed = new WeakSet<KeyspaceEntry>();
   /** Called after commands were applied to a shard of this node, with the shard's name. */
@@ -163,6 +172,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     const [before, now] = [keyspace.module?.kind, code.module.kind];
     if (!isFirst && !keyspace.isOutdated && !keyspace.predatesRemoval && before !== now)
       throw otherKind(name, before, now);
+    this.deferred.delete(name);
     const hasChanged = keyspace.mayRebind(former) && keyspace.rebind(code);
     if (isFirst) {
       this.core.groups.bind(keyspaceModule(name), (group, sessions) =>
@@ -184,6 +194,15 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.core.groups.reconcile();
   }
 
+  /** Keeps a binding for `init`. As in `rebind`, the same module keeps its hook and options. */
+  defer(name: string, { code, indexes }: DeferredBinding): void {
+    const earlier = this.deferred.get(name)?.code;
+    const kept = earlier?.module === code.module ? earlier : code;
+    const { module, localReads = kept.localReads } = code;
+    const [hook, expiry] = [code.hook ?? kept.hook, code.expiry ?? kept.expiry];
+    this.deferred.set(name, { code: { module, hook, expiry, localReads }, indexes });
+  }
+
   /** Rejects a module of another kind than the keyspace was registered with, on any node. */
   checkRegisteredKind(name: string, module: ValuePerKey | undefined): void {
     const settings = this.directory?.keyspaces.get(name)?.settings;
@@ -195,6 +214,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     for (const { name, code } of former.byName.values()) {
       if (code !== undefined) await this.bind(name, code, "replaced");
     }
+    for (const [name, binding] of former.deferred) this.deferred.set(name, binding);
   }
 
   async renew(keyspace: string, token: string): Promise<boolean> {

@@ -15,9 +15,10 @@ import { KeyRewriter } from "../../../../ts/shard/leader/write/key-rewriter.ts";
 import { linesOf } from "../../import-export/support.ts";
 import { range } from "../listing/support.ts";
 import { lifecycleOf } from "../support/internals.ts";
-import { openNode, scratchDirectory } from "../support/nodes.ts";
+import { newNode, openNode, scratchDirectory } from "../support/nodes.ts";
 import { eventually } from "../support/waiting.ts";
 import {
+  BY_EMAIL,
   changesOf,
   fillOld,
   isVerified,
@@ -25,6 +26,7 @@ import {
   newRelease,
   Old,
   type OldUser,
+  PATIENT,
   renamed,
   type User,
 } from "./releases.ts";
@@ -367,4 +369,40 @@ it("refuses a new term at once while its check would hold up the conversion of i
     outcome: "not applied",
     message: expect.stringContaining("upgrade changes its fields"),
   });
+});
+
+/** A node that has restarted with a unique index on `mail`, and has yet to call `init`. */
+async function restartedWithOldIndex(): Promise<RaftKVNode> {
+  const dataDir = scratchDirectory();
+  const first = await openNode({ dataDir });
+  await fillOld(first, 10);
+  await first.kv.createIndex("users", "mail", { fields: ["mail"], unique: true });
+  await first.close();
+  const node = newNode({ dataDir });
+  await node.fleet.activate("zone", {});
+  return node;
+}
+
+it("admits no duplicate from a renaming release that is bound before init", async () => {
+  const { kv } = await restartedWithOldIndex();
+  const users = await kv.bindKeyspace("users", New);
+  await kv.init();
+  await expect(users.at("eve").address("7@", PATIENT)).rejects.toMatchObject(VIOLATION);
+  expect(await users.at("eve").address("eve@", PATIENT)).toBe("eve@");
+});
+
+it("keeps the last of the models that are bound before init", async () => {
+  const { kv } = await restartedWithOldIndex();
+  await kv.bindKeyspace("users", New);
+  const old = await kv.bindKeyspace("users", Old);
+  await kv.init();
+  expect(await old.at(7).get(undefined, PATIENT)).toMatchObject({ mail: "7@" });
+  expect(await kv.listIndexes("users")).toMatchObject([{ name: "mail" }]);
+});
+
+it("reports from init that a model bound before it redefines a unique index", async () => {
+  const { kv } = await restartedWithOldIndex();
+  await kv.bindKeyspace("users", { ...New, indexes: { mail: BY_EMAIL } });
+  await expect(kv.init()).rejects.toMatchObject({ code: "INDEX_CONFLICT", index: "mail" });
+  await kv.init();
 });
