@@ -77,6 +77,8 @@ export class IndexCoverage {
   private generation = 0;
   /** The last generation that has announced its conversions. */
   private announced = -1;
+  /** The announcement in flight, which all writes that wait for it share. */
+  private announcing: Promise<void> | null = null;
 
   constructor(context: IndexCoverageContext) {
     this.context = context;
@@ -105,6 +107,11 @@ export class IndexCoverage {
   needsConversion(index: number): boolean {
     const progress = this.progress.get(index);
     return progress?.isAffected === true && progress.below < HASH_END;
+  }
+
+  /** Whether a write may have converted a value, and must not be proposed before `announce`. */
+  get mustAnnounce(): boolean {
+    return this.converter?.hasMetOutdated === true && this.announced !== this.generation;
   }
 
   /** Whether a covered index lacks a value's terms, because it could not be converted. */
@@ -155,6 +162,7 @@ export class IndexCoverage {
     const { converter, progress, context } = this;
     const standby = this.stopStandby();
     if (converter === null || this.isClosed) return;
+    converter.hasMetOutdated = false;
     if (!this.isLeading) {
       // Until then, leaders are still converting or another release is writing.
       const isWanted = () => context.cluster.seemsVerified(converter.upgrade.id);
@@ -248,13 +256,19 @@ export class IndexCoverage {
     for (const progress of due) progress.below = page.next;
   }
 
-  /** Conversions are not checked against unique indexes, so no earlier search may vouch for these. */
-  private async announce(): Promise<boolean> {
+  /**
+   * Conversions are not checked against unique indexes, so no earlier search may vouch for these.
+   * Resolves to whether that is recorded.
+   */
+  async announce(): Promise<boolean> {
     const { generation } = this;
     if (this.announced === generation) return true;
-    if (!(await this.context.cluster.announceConversion())) return false;
-    this.announced = Math.max(this.announced, generation);
-    return true;
+    this.announcing ??= this.context.cluster.announceConversion().then((isRecorded) => {
+      this.announcing = null;
+      if (isRecorded) this.announced = generation;
+    });
+    await this.announcing;
+    return this.announced === generation;
   }
 
   /** Compares the values from the indexes' common hash on. `null`: it must be read again. */
@@ -283,11 +297,6 @@ export class IndexCoverage {
       for (const progress of differing) affected.add(progress);
       if (differing.length > 0)
         keys.push({ encoded: key, converted: difference.value, version, converter });
-    }
-    // A command may have converted a value before the scan reached it.
-    if (converter.hasMetOutdated) {
-      if (!(await this.announce()) || !isCurrent()) return null;
-      converter.hasMetOutdated = false;
     }
     const next = nextHashOfPage(records);
     return { next: next >= end ? HASH_END : next, keys, affected };

@@ -231,6 +231,8 @@ export class Leadership {
       coversOtherReleases: (index) => upgrades.coversOtherReleases(index),
       // A check holds its key, for which this shard's own conversion may be waiting.
       isBlocked: async (index) => this.coverage.needsConversion(index) || upgrades.isBlocked(index),
+      mustAnnounce: () => this.coverage.mustAnnounce,
+      announce: () => this.coverage.announce(),
       isSettled: (key) => shard.answerListedFromCache(key, undefined) === undefined,
       owns: (hash) => shard.owns(hash),
       // A bulk operation may be waiting for it.

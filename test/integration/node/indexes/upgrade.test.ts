@@ -11,6 +11,7 @@ import { JsonLinesSource } from "../../../../ts/admin/import-export/json-lines.t
 import { defineModel, type RaftKVError, type RaftKVNode } from "../../../../ts/index.ts";
 import { DeclaredIndexes } from "../../../../ts/node/keyspaces/declared-indexes.ts";
 import { UniqueIndexes } from "../../../../ts/node/keyspaces/unique-indexes.ts";
+import { IndexCoverage } from "../../../../ts/shard/leader/index-coverage.ts";
 import { KeyRewriter } from "../../../../ts/shard/leader/write/key-rewriter.ts";
 import { linesOf } from "../../import-export/support.ts";
 import { range } from "../listing/support.ts";
@@ -406,3 +407,33 @@ it("reports from init that a model bound before it redefines a unique index", as
   await expect(kv.init()).rejects.toMatchObject({ code: "INDEX_CONFLICT", index: "mail" });
   await kv.init();
 });
+
+it.each(["command", "transaction"])(
+  "finds a duplicate that a %s has converted, although its leader never scanned again",
+  async (kind) => {
+    const node = await openNode();
+    const users = await node.kv.openKeyspace("users", New);
+    await users.at("ada").address("ada@");
+    await users.at("eve").address("Ada@");
+    await eventually("the record of the conversion", () => isVerified(node));
+    const scans = IndexCoverage.prototype as unknown as { read(converter: object): Promise<null> };
+    const converters = new Set<object>();
+    const reading = vi.spyOn(scans, "read").mockImplementation(async (converter) => {
+      converters.add(converter);
+      return null;
+    });
+    onTestFinished(() => reading.mockRestore());
+    const lower = (user: User) => (user.email === "Ada@" ? { ...user, email: "ada@" } : user);
+    const opening = [node.kv.openKeyspace("users", newRelease(lower))];
+    await eventually("a stalled scan", () => converters.size === 1);
+    if (kind === "command") await users.at("eve").visit();
+    else await node.kv.transaction((tx) => tx.command(users, "eve", "visit"));
+    // Like a new leader, a new module knows nothing of what its predecessor has met.
+    opening.push(node.kv.openKeyspace("users", newRelease(lower)));
+    await eventually("another scan", () => converters.size === 2);
+    reading.mockRestore();
+    await Promise.all(opening);
+    expect(await users.index("email").count({ prefix: ["ada@"] })).toBe(2);
+    expect(await users.index("email").status()).toMatchObject({ isReady: false });
+  },
+);

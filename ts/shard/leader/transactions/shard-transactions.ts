@@ -463,7 +463,7 @@ export class ShardTransactions {
   private evaluate(pending: PendingRequest): void {
     const { hold, caller } = pending;
     if (hold === null || pending.isStaged || !this.pending.has(pending)) return;
-    const { queues, time, shard } = this.context;
+    const { queues, time, shard, unique } = this.context;
     if (hold.isTooHeavy) {
       this.refuse(pending, tooHeavy(queues.heldBytesMax));
       return;
@@ -494,7 +494,10 @@ export class ShardTransactions {
     if (failure !== null) this.refuse(pending, failure);
     else if (request.type === "dryRun")
       this.finish(pending, { type: "done", results, drafts, bytes });
-    else {
+    else if (unique.mustAnnounce) {
+      void unique.announce();
+      this.refuse(pending, retryFor("moved"));
+    } else {
       pending.bytes = bytes;
       this.proposedBytes += bytes;
       for (const key of keys) if (key.changes > 0) this.locks.lock(key.cached);

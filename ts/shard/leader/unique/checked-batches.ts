@@ -134,7 +134,7 @@ export class CheckedBatches {
   ): Refusal | null {
     const { unique } = this.context;
     const insertions = unique.insertionsOf(key, before, unique.termsOf(value));
-    if (insertions.length === 0 && !unique.isBehind) return null;
+    if (insertions.length === 0 && !unique.isBehind && !unique.mustAnnounce) return null;
     const refusals = call && this.blamed.get(call);
     const refused = insertions.find(({ term }) => refusals?.has(term));
     if (refused !== undefined) return refusals?.get(refused.term) as Refusal;
@@ -278,6 +278,8 @@ export class CheckedBatches {
     const writer = `${name}/${++this.writers}`;
     this.reservations.set(first, unique.reserve(writer, own, losses));
     if (unique.isBehind) return "unanswered";
+    if (unique.mustAnnounce && (await within(unique.announce(), timeoutMs, undefined)) !== true)
+      return "unanswered";
     const waitMs = timeoutMs + INSERTION_MS * own.length;
     const findings = await within(unique.probe(writer, own), waitMs, undefined);
     if (findings === ENDED) return "unanswered";

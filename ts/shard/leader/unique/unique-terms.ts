@@ -45,6 +45,9 @@ export interface UniqueTermsContext {
   coversOtherReleases(index: number): Promise<boolean>;
   /** Whether waiting is futile, because of a rollout or a conversion. */
   isBlocked(index: number): Promise<boolean>;
+  /** See `IndexCoverage`. */
+  mustAnnounce(): boolean;
+  announce(): Promise<boolean>;
   /** Whether a key certainly exists: it is neither locked nor due to expire. Starts a due expiry. */
   isSettled(key: LookupKey): boolean;
   /** Proposes an empty entry. Resolves once it is applied or may have been lost. */
@@ -104,6 +107,19 @@ export class UniqueTerms {
   /** Whether an earlier leader knew newer indexes. Writes wait until the local directory has them. */
   get isBehind(): boolean {
     return this.indexes.version < this.loggedVersion;
+  }
+
+  /**
+   * Whether writes wait for `announce`, because one may have converted a value. If this leader died
+   * after proposing it, its successor would find no sign of that.
+   */
+  get mustAnnounce(): boolean {
+    return this.converter !== null && this.context.mustAnnounce();
+  }
+
+  /** Voids all earlier searches for duplicates. Resolves to whether it succeeded. */
+  announce(): Promise<boolean> {
+    return this.context.announce();
   }
 
   /** Starts leading a shard whose log has this version of the indexes. */
