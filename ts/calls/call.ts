@@ -7,6 +7,7 @@ import { scheduler } from "../base/flow/scheduler.ts";
 import { Refusal, type Result } from "../replica/machine/machine.ts";
 import { causeOf, lazyCauseOf, thrownText } from "../replica/machine/thrown.ts";
 import { nameIn } from "../shard/module/call-name.ts";
+import { functionIn } from "../shard/module/failed-function.ts";
 import { schemaFailureIn } from "../shard/module/schema-refusal.ts";
 import { indexOfInvalidTerm } from "../shard/module/term-checks.ts";
 import { isClearDenied, isIdsFull, isWithdrawn } from "../shard/protocol/refusals.ts";
@@ -309,7 +310,8 @@ function thrownError(
   target: CallSite,
 ): RaftKVError {
   const schema = schemaFailureIn(message);
-  const details = { outcome: "not applied", ...target, ...schema?.details } as const;
+  const site = { ...target, function: target.function ?? functionIn(message) };
+  const details = { outcome: "not applied", ...site, ...schema?.details } as const;
   const make = (cause: unknown) =>
     new RaftKVError(schema?.code ?? code, schema?.message ?? message, { cause, ...details });
   if (!shouldSkipStack()) return make(causeOf(thrownText(thrown)));

@@ -8,6 +8,7 @@ import { asError, type CallSettings, callError, withOutcome } from "../../calls/
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { describeKey } from "../../shard/module/describe-key.ts";
+import { functionIn } from "../../shard/module/failed-function.ts";
 import { schemaFailureIn } from "../../shard/module/schema-refusal.ts";
 import {
   type BulkCounts,
@@ -169,7 +170,12 @@ class BulkTotal {
       `The first is ${describeKey(first.key)}: ${first.message}`;
     const outcome = changed === 0 ? "not applied" : "unknown";
     const schema = schemas.every((it) => it?.code === schemas[0]?.code) ? schemas[0] : undefined;
-    const details = { keyspace, outcome, ...schema?.details } as const;
+    const details = {
+      keyspace,
+      outcome,
+      function: functionIn(first.message),
+      ...schema?.details,
+    } as const;
     const error = new RaftKVError(schema?.code ?? "COMMAND_FAILED", message, details);
     throw Object.assign(error, { changed, failed, failures });
   }

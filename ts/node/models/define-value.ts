@@ -361,6 +361,7 @@ function readFunctions(
 
 /** The module that `defineValue` and `defineModel` return. */
 export class NamedModule implements ValuePerKey {
+  readonly hasNamedCalls = true;
   readonly commands: Functions<CommandOutcome<unknown, unknown>>;
   readonly queries: Functions<QueryOutcome<unknown>>;
   /** What the application wrote, which differs from what runs if that is a wrapper. */

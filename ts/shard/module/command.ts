@@ -16,6 +16,7 @@ import { type Alarms, type AlarmTimes, alarmTimes, parseAlarms } from "./alarms.
 import { describeThrown, describeValue, ignoreRejection } from "./describe.ts";
 import { describeOwner } from "./describe-key.ts";
 import { ALARM, validateExpiryTime } from "./expiry.ts";
+import { withFunction } from "./failed-function.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import { OutsideCheck } from "./outside-objects.ts";
 import { SchemaViolation, schemaRefusal } from "./schema-refusal.ts";
@@ -174,7 +175,9 @@ export class CommandRunner {
       problem ??= leak;
     }
     if (problem === null) return refusal;
-    return commandFailed(this.keyspace, key, problem, cause);
+    const failure = commandFailed(this.keyspace, key, problem, cause);
+    // Every replica of a legacy shard runs the command, and all releases must store the same result.
+    return this.isNative ? withFunction(failure, this.module, argument) : failure;
   }
 
   /** Releases the outcome, so that each shard does not keep its last value alive. */

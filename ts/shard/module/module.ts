@@ -143,6 +143,8 @@ export interface ValuePerKey<
    * `applyPut`. It runs on the caller, and must not throw.
    */
   asPut?(key: Key, arg: Command): Put<Value> | undefined;
+  /** @internal Set if each command and query names one of the module's functions. */
+  readonly hasNamedCalls?: boolean | undefined;
   /** @internal Set for a model with `upgrade`. */
   readonly modelUpgrade?: ModelUpgrade | undefined;
   /** @internal Keys and arguments are generated, so a repeated transaction has other ones. */

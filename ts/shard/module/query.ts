@@ -14,6 +14,7 @@ import { Refusal } from "../../replica/machine/machine.ts";
 import { describeInvalidAmount, isAmount } from "./command.ts";
 import { describeThrown, describeValue, ignoreRejection } from "./describe.ts";
 import { describeOwner } from "./describe-key.ts";
+import { withFunction } from "./failed-function.ts";
 import { isIsolated } from "./isolation.ts";
 import type { CommandContext, ValuePerKey } from "./module.ts";
 import type { ShardObserver } from "./observer.ts";
@@ -141,18 +142,25 @@ function runOnce(
     if (!Array.isArray(outcome) || outcome.length !== 2) {
       ignoreRejection(outcome);
       const fault = `it must return [ret, load], not ${describeValue(outcome)}`;
-      return queryFailed(keyspace, entry, fault);
+      return queryFailed(keyspace, module, entry, argument, fault);
     }
     const ret: unknown = outcome[0];
     const load: unknown = outcome[1];
-    if (!isAmount(load)) return queryFailed(keyspace, entry, describeInvalidAmount("load", load));
+    if (!isAmount(load))
+      return queryFailed(keyspace, module, entry, argument, describeInvalidAmount("load", load));
     const copy = isPrimitive(ret) ? ret : copyResult(ret, value);
     const isIntact = loan?.end() ?? true;
     loan = null;
     if (!isIntact && trial !== null) {
       // So that it fails every time.
       restartTrial(trial);
-      return queryFailed(keyspace, entry, `it changed its value, which is read-only. ${REMEDY}`);
+      return queryFailed(
+        keyspace,
+        module,
+        entry,
+        argument,
+        `it changed its value, which is read-only. ${REMEDY}`,
+      );
     }
     counter.load += load;
     // The query may have changed its copy of the key.
@@ -165,7 +173,7 @@ function runOnce(
       if (!isOnTrial) return NEEDS_COPIES;
       fault += `. A query's value is read-only. ${REMEDY}`;
     }
-    return queryFailed(keyspace, entry, fault, isCalling ? thrown : undefined);
+    return queryFailed(keyspace, module, entry, argument, fault, isCalling ? thrown : undefined);
   } finally {
     loan?.end();
   }
@@ -189,13 +197,16 @@ function restartTrial(trial: CopyBudget): void {
 
 function queryFailed(
   keyspace: string,
+  module: ValuePerKey,
   entry: QueriedEntry,
+  argument: unknown,
   fault: string,
   cause?: unknown,
 ): Refusal {
   if (SchemaViolation.is(cause)) return schemaRefusal("QUERY_FAILED", keyspace, entry.key, cause);
   const name = describeOwner(keyspace, entry.key);
-  return new Refusal("QUERY_FAILED", `query of ${name}: ${fault}`, undefined, cause);
+  const refusal = new Refusal("QUERY_FAILED", `query of ${name}: ${fault}`, undefined, cause);
+  return withFunction(refusal, module, argument);
 }
 
 /** Whether the caller is nested inside a query on an expiring value. */

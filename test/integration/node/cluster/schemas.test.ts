@@ -21,6 +21,7 @@ const Order = defineModel({
   commands: {
     add: { input: z.int(), output, run: (order, by) => (order.cents += by) },
     parse: (_order, given: unknown) => z.object({ price: z.number() }).parse(given),
+    echo: (_order, text: string) => text,
     fail,
   },
   queries: {
@@ -170,6 +171,30 @@ it("a client without the module gets issues, also in a burst, and unparsed resul
       issues: [{ expected: "number" }],
     });
   expect(errors[0]?.function).toBe("add");
+});
+
+it("a client without the module learns from the leader which function has failed", async () => {
+  const kv = await client();
+  const key = ["acme", 1];
+  await kv.command(name, key, { add: 2 });
+  const calls = [
+    ["fail", () => kv.command(name, key, "fail")],
+    ["fail", () => kv.command(name, key, "fail", { id: "once" })],
+    // The stored result answers this one.
+    ["fail", () => kv.command(name, key, "fail", { id: "once" })],
+    ["parse", () => kv.command(name, key, { parse: 'function "other": ' })],
+    ['no "such"', () => kv.command(name, key, 'no "such"')],
+    ["echo", () => kv.command(name, key, { echo: "x".repeat(9_000) }, { id: "large" })],
+    ["fail", () => kv.transaction((tx) => tx.command(name, key, "fail"))],
+  ] as const;
+  const site = { keyspace: name, key };
+  for (const [fn, call] of calls)
+    expect(await failure(call)).toMatchObject({ code: "COMMAND_FAILED", ...site, function: fn });
+  expect(await failure(() => kv.query(name, key, "broken"))).toMatchObject({
+    code: "QUERY_FAILED",
+    ...site,
+    function: "broken",
+  });
 });
 
 it("a client without the module does not take an argument for a function's name", async () => {

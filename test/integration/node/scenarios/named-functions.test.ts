@@ -109,8 +109,8 @@ it("a module reads data written by other code and explains a command that it lac
   const unknown = await failure(() => client.command(number, "a", "double", DEFAULT_CALL));
   expect(unknown).toMatchObject({ code: "COMMAND_FAILED", outcome: "not applied" });
   expect(unknown.message).toBe(
-    'command of keyspace "k" on key "a": this program has no command "double". Keep the ' +
-      "functions of all that was ever sent, and bring new ones to every node before they are called",
+    'function "double": command of keyspace "k" on key "a": this program has no command "double". ' +
+      "Keep the functions of all that was ever sent, and bring new ones to every node before they are called",
   );
 });
 

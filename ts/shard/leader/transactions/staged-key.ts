@@ -1,4 +1,5 @@
 /** Runs a transaction's operations on one key without changing its committed state. */
+
 import { hasSameContent, isObject, thawed } from "../../../base/codec/loan.ts";
 import { Reader } from "../../../base/codec/reader.ts";
 import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
@@ -18,6 +19,7 @@ import {
 } from "../../module/alarms.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
+import { withFunction } from "../../module/failed-function.ts";
 import { readEntry } from "../../protocol/entry-codec.ts";
 import type { UniqueTerm } from "../../protocol/unique-terms.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
@@ -218,7 +220,7 @@ export class StagedKey {
       this.add([change, content, this.size, encodeExpiryField(this.ends, this.alarms), event]);
       return result;
     } catch (thrown) {
-      return unstorable(thrown);
+      return withFunction(unstorable(thrown), runner.module, argument);
     }
   }
 

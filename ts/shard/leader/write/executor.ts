@@ -29,6 +29,8 @@ import {
 import type { CommandRunner } from "../../module/command.ts";
 import { describeThrown } from "../../module/describe.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
+import { withFunction } from "../../module/failed-function.ts";
+import type { ValuePerKey } from "../../module/module.ts";
 import type { ShardObserver } from "../../module/observer.ts";
 import { unreadableRefusal, WITHDRAWN } from "../../protocol/refusals.ts";
 import { hookImageBytes, hookImageOf } from "../hooks/images.ts";
@@ -143,7 +145,8 @@ export class Executor {
     if (isMarked && isObject(value)) markOwn(value);
     // A refused alarm would count as failed, and commands would overtake it.
     const mayBeRefused = observer?.effect !== undefined && key.firedAlarm === null;
-    let refusal = (mayBeRefused ? this.context.backlogRefusal() : null) ?? this.invoke(key, call);
+    const backlog = mayBeRefused ? this.context.backlogRefusal() : null;
+    let refusal = backlog ? refusalOfCall(backlog, runner.module, call) : this.invoke(key, call);
     const { next, result } = runner;
     runner.releaseOutcome();
     chunked?.watch(false);
@@ -192,7 +195,7 @@ export class Executor {
       call.hookImage = hookImageOf(key, call, before, value, size, endsBefore, alarmsBefore);
       key.extraBytes += hookImageBytes(call.hookImage) + (key.hookView?.copyBytes ?? 0);
     } catch (thrown) {
-      call.result = unstorable(thrown);
+      call.result = refusalOfCall(unstorable(thrown), runner.module, call);
       // Restore these here: the rollback does not if it has no commands to rerun.
       key.set(value, size);
       Object.assign(key, rollbackState);
@@ -265,7 +268,8 @@ export class Executor {
       const startedAt = meter.begin();
       const refusal = runner.run(key.value, key.size, key.key, argument, time);
       meter.end(startedAt, key.hash);
-      return refusal ?? call.id?.validateResult(runner.result) ?? null;
+      const tooLarge = refusal === null && call.id?.validateResult(runner.result);
+      return tooLarge ? withFunction(tooLarge, runner.module, argument) : refusal;
     } finally {
       this.isRunning = false;
     }
@@ -331,12 +335,12 @@ function trySavepoint(key: CachedKey): boolean {
 
 /**
  * Writes a key's batch as a mutation. If the value cannot be encoded or is too large, none of the
- * batch takes effect. `copies` is the module's option.
+ * batch takes effect.
  */
 export function writeBatch(
   writer: EntryWriter,
   key: CachedKey,
-  copies: boolean,
+  { copies, module }: Pick<CommandRunner, "copies" | "module">,
   bytesMax: number,
   ids: Pick<ShardIds, "write">,
 ): void {
@@ -360,11 +364,22 @@ export function writeBatch(
     // A bulk operation must not report success for a value that it has dropped.
     if (bytesMax === Number.POSITIVE_INFINITY) throw thrown;
     writer.length = start;
-    discardBatch(key, unstorable(thrown));
+    const [refusal, call] = [unstorable(thrown), key.firedAlarm === null ? key.first : null];
+    discardBatch(key, call === null ? refusal : refusalOfCall(refusal, module, call));
     writer.addMutation(key, "keep", callsWithCaller(key.batch));
   }
   key.state = "proposed";
   for (const call of key.batch) call.markProposed();
+}
+
+/** Like `withFunction`, where the command's argument is not at hand. */
+function refusalOfCall(refusal: Refusal, module: ValuePerKey, call: Call): Refusal {
+  try {
+    return module.hasNamedCalls ? withFunction(refusal, module, readArgument(call)) : refusal;
+  } catch {
+    // A malformed argument names no function.
+    return refusal;
+  }
 }
 
 /** The refusal for a command whose new value cannot be stored. */

@@ -715,7 +715,7 @@ export class KeyQueues {
       const part = parts[end++] as CachedKey | ControlSection;
       if (part instanceof CachedKey) {
         const before = writer.length;
-        writeBatch(writer, part, this.context.runner.copies, mutationBytesMax, this.ids);
+        writeBatch(writer, part, this.context.runner, mutationBytesMax, this.ids);
         const bytes = (part.chunkedBytes ?? writer.length - before) + part.extraBytes;
         if (part.change === "set") this.context.setWeight(part, bytes);
       } else {
