@@ -41,6 +41,16 @@ function warningsOf(node: RaftKVNode): RaftKVError[] {
   return warnings;
 }
 
+/** The result or error of a write of a new term, which a shard refuses while it converts its values. */
+async function onceConverted(write: () => Promise<unknown>): Promise<unknown> {
+  let outcome: unknown;
+  await eventually("the end of the conversion", async () => {
+    outcome = await write().catch((error: unknown) => error);
+    return (outcome as RaftKVError).code !== "SHARD_BUSY";
+  });
+  return outcome;
+}
+
 it("converts the values whose terms differ, once each and with progress", async () => {
   const node = await openNode();
   const old = await fillOld(node, 5_000);
@@ -301,10 +311,7 @@ it("admits no duplicate between binding a renaming release and declaring its ind
   const declaring = vi
     .spyOn(DeclaredIndexes.prototype, "declare")
     .mockImplementation(async function (this: DeclaredIndexes, ...args) {
-      outcome = await old
-        .at("eve")
-        .address("7@")
-        .catch((error: unknown) => error);
+      outcome = await onceConverted(() => old.at("eve").address("7@"));
       return declare.apply(this, args);
     });
   onTestFinished(() => declaring.mockRestore());
@@ -388,7 +395,9 @@ it("admits no duplicate from a renaming release that is bound before init", asyn
   const { kv } = await restartedWithOldIndex();
   const users = await kv.bindKeyspace("users", New);
   await kv.init();
-  await expect(users.at("eve").address("7@", PATIENT)).rejects.toMatchObject(VIOLATION);
+  expect(await onceConverted(() => users.at("eve").address("7@", PATIENT))).toMatchObject(
+    VIOLATION,
+  );
   expect(await users.at("eve").address("eve@", PATIENT)).toBe("eve@");
 });
 
