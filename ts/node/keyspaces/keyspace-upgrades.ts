@@ -248,8 +248,8 @@ export class KeyspaceUpgrades {
           this.isBeingReplaced(keyspace, index)
         );
       },
-      isBlocked: async (number) => {
-        const [keyspace, index] = this.indexOf(name, number) ?? [];
+      isBlocked: async (owner, number) => {
+        const [keyspace, index] = this.indexOf(owner, number) ?? [];
         return !!keyspace && !!index && this.isBlocked(keyspace, index);
       },
       affects: (id, number) => {

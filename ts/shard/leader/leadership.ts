@@ -230,7 +230,9 @@ export class Leadership {
             }),
       coversOtherReleases: (index) => upgrades.coversOtherReleases(index),
       // A check holds its key, for which this shard's own conversion may be waiting.
-      isBlocked: async (index) => this.coverage.needsConversion(index) || upgrades.isBlocked(index),
+      isBlocked: async (keyspace, index) =>
+        (keyspace === shard.keyspace && this.coverage.needsConversion(index)) ||
+        upgrades.isBlocked(keyspace, index),
       mustAnnounce: () => this.coverage.mustAnnounce,
       announce: () => this.coverage.announce(),
       isSettled: (key) => shard.answerListedFromCache(key, undefined) === undefined,

@@ -45,8 +45,8 @@ export interface ClusterUpgrades {
   announceConversion(): Promise<boolean>;
   /** Whether a unique index is that of another release, so that this one keeps its terms elsewhere. */
   belongsToOtherRelease(index: number): boolean;
-  /** Whether an index can check no new term before a rollout has ended. */
-  isBlocked(index: number): Promise<boolean>;
+  /** Whether an index of any keyspace can check no new term before a rollout has ended. */
+  isBlocked(keyspace: string, index: number): Promise<boolean>;
   /** Whether all values were found converted, and no other `upgrade` has run since. It may lag. */
   seemsVerified(id: string): boolean;
   /** Reports that this `upgrade` changes the terms of a stored value. */

@@ -131,6 +131,25 @@ it("is not ready during a rollout or a rollback, unless upgrade leaves its terms
   expect((await email.get("ada@", PATIENT))?.key).toBe("ada");
 });
 
+it("refuses a transaction at once during a rollout if its home is in another keyspace", async () => {
+  await startOld("guests", 20);
+  await startOld("visits", 0);
+  const visits = await deploy(a, "visits", Old);
+  const guests = await deploy(a, "guests", New);
+  await lead("guests", a);
+  for (const home of [a, c]) {
+    await lead("visits", home);
+    const both = a.kv
+      .atomic()
+      .command(guests, "eve", { address: "7@" })
+      .command(visits, 1, "visit");
+    await expect(both.commit({ timeout: 3_500 })).rejects.toMatchObject({
+      ...BLOCKED,
+      index: "email",
+    });
+  }
+});
+
 it("lets no two releases give out a term while one's unique index replaces the other's", async () => {
   const old = await startOld("swapped", 0);
   const guarded = { ...Old, indexes: { mail: { fields: ["mail"], unique: true } } };

@@ -44,7 +44,7 @@ export interface UniqueTermsContext {
   /** See `ClusterUpgrades`. */
   coversOtherReleases(index: number): Promise<boolean>;
   /** Whether waiting is futile, because of a rollout or a conversion. */
-  isBlocked(index: number): Promise<boolean>;
+  isBlocked(keyspace: string, index: number): Promise<boolean>;
   /** See `IndexCoverage`. */
   mustAnnounce(): boolean;
   announce(): Promise<boolean>;
@@ -197,18 +197,17 @@ export class UniqueTerms {
     return this.context.probe(writer, insertions);
   }
 
-  /** The insertions into this keyspace that a probe could not check because of a rollout. */
+  /** The insertions that a probe could not check because of a rollout. */
   async blockedAmong(
     insertions: readonly TermInsertion[],
     findings: readonly Finding[],
   ): Promise<TermInsertion[]> {
-    const unchecked = insertions.filter(
-      ({ keyspace }, at) => keyspace === this.keyspace && findings[at] === FINDING.unreachable,
-    );
-    const byIndex = Map.groupBy(unchecked, ({ term }) => partsOf(term)[0]);
-    const blocked = [...byIndex].map(async ([index, all]) =>
-      (await this.context.isBlocked(index)) ? all : [],
-    );
+    const unchecked = insertions.filter((_, at) => findings[at] === FINDING.unreachable);
+    const byIndex = Map.groupBy(unchecked, ({ keyspace, index }) => `${index} ${keyspace}`);
+    const blocked = [...byIndex.values()].map(async (all) => {
+      const { keyspace, term } = all[0] as TermInsertion;
+      return (await this.context.isBlocked(keyspace, partsOf(term)[0])) ? all : [];
+    });
     return (await Promise.all(blocked)).flat();
   }
 
