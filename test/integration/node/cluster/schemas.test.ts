@@ -21,6 +21,7 @@ const Order = defineModel({
   commands: {
     add: { input: z.int(), output, run: (order, by) => (order.cents += by) },
     parse: (_order, given: unknown) => z.object({ price: z.number() }).parse(given),
+    spoil: (order) => void Object.assign(order, { method: fail }),
     echo: (_order, text: string) => text,
     fail,
   },
@@ -185,6 +186,8 @@ it("a client without the module learns from the leader which function has failed
     ["parse", () => kv.command(name, key, { parse: 'function "other": ' })],
     ['no "such"', () => kv.command(name, key, 'no "such"')],
     ["echo", () => kv.command(name, key, { echo: "x".repeat(9_000) }, { id: "large" })],
+    ["spoil", () => kv.command(name, key, "spoil")],
+    ["spoil", () => kv.transaction((tx) => tx.command(name, key, "spoil"))],
     ["fail", () => kv.transaction((tx) => tx.command(name, key, "fail"))],
   ] as const;
   const site = { keyspace: name, key };
