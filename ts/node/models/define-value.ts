@@ -361,7 +361,6 @@ function readFunctions(
 
 /** The module that `defineValue` and `defineModel` return. */
 export class NamedModule implements ValuePerKey {
-  readonly hasNamedCalls = true;
   readonly commands: Functions<CommandOutcome<unknown, unknown>>;
   readonly queries: Functions<QueryOutcome<unknown>>;
   /** What the application wrote, which differs from what runs if that is a wrapper. */
@@ -382,6 +381,11 @@ export class NamedModule implements ValuePerKey {
     this.outputs = schemas?.hasOutputs ? schemas : undefined;
     this.argumentAt = sources === undefined ? 3 : 1;
     Object.assign(this, callbacks, settings);
+  }
+
+  /** A getter, so that a spread copy with another `command` does not inherit it. */
+  get hasNamedCalls(): boolean {
+    return true;
   }
 
   /** What the command or query of this name does with the call's argument. */

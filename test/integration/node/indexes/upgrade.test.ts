@@ -437,6 +437,7 @@ it.each(["command", "transaction"])(
     await eventually("a stalled scan", () => converters.size === 1);
     if (kind === "command") await users.at("eve").visit();
     else await node.kv.transaction((tx) => tx.command(users, "eve", "visit"));
+    expect(await users.at("eve").get()).toMatchObject({ visits: 1 });
     // Like a new leader, a new module knows nothing of what its predecessor has met.
     opening.push(node.kv.openKeyspace("users", newRelease(lower)));
     await eventually("another scan", () => converters.size === 2);

@@ -1,5 +1,4 @@
 /** Runs a transaction's operations on one key without changing its committed state. */
-
 import { hasSameContent, isObject, thawed } from "../../../base/codec/loan.ts";
 import { Reader } from "../../../base/codec/reader.ts";
 import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
