@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (ee051bf8f082e342) by `npm run build`. Private.
+// Generated from crates/addon/src (129e23c5155ba1c0) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -102,6 +102,18 @@ export declare class NativeEngine {
   openUnbound(group: number): Promise<number>
   /** Opens a group with its module, reopening it if it is unbound. Resolves to its lease slot. */
   bindGroup(group: number): Promise<number>
+  /**
+   * Adds an empty shard to a shared group. Each replica's host receives a "shard added" event.
+   * Leader only, and safe to repeat.
+   */
+  addShard(group: number, shard: number, descriptor: Uint8Array): Promise<void>
+  /** Removes a shard and its data from a shared group for good. Leader only, and safe to repeat. */
+  removeShard(group: number, shard: number): Promise<void>
+  /**
+   * Reports that the host has the module of a shard in an open shared group. A "bound" event
+   * precedes the shard's later events.
+   */
+  bindShard(shard: number): void
   /** Stops a group and keeps its data. */
   closeGroup(group: number): Promise<void>
   /** Simulates a fatal error in the local replica of a group. */

@@ -11,7 +11,7 @@ use rustc_hash::FxHashSet;
 use crate::{
     arguments::{id, integer, integer_between, node, nodes, number},
     engine::NativeEngine,
-    errors::Result,
+    errors::{Result, from_engine},
     members::{NativeGroupStatus, NativeMember, members},
     options::NativeStoredGroup,
     promise::promise,
@@ -125,6 +125,44 @@ impl NativeEngine {
         let (engine, group) = (self.delivery.engine()?, id("group", group)?);
         let binding = engine.clone();
         promise(env, &engine, async move { binding.bind_group(group).await })
+    }
+
+    /// Adds an empty shard to a shared group. Each replica's host receives a "shard added" event.
+    /// Leader only, and safe to repeat.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn add_shard<'env>(
+        &self,
+        env: &'env Env,
+        group: f64,
+        shard: f64,
+        descriptor: &[u8],
+    ) -> Result<Object<'env>> {
+        let engine = self.delivery.engine()?;
+        let (group, shard) = (id("group", group)?, id("shard", shard)?);
+        let adding = engine.add_shard(group, shard, Bytes::copy_from_slice(descriptor));
+        promise(env, &engine, adding)
+    }
+
+    /// Removes a shard and its data from a shared group for good. Leader only, and safe to repeat.
+    #[napi(catch_unwind, ts_return_type = "Promise<void>")]
+    pub fn remove_shard<'env>(
+        &self,
+        env: &'env Env,
+        group: f64,
+        shard: f64,
+    ) -> Result<Object<'env>> {
+        let engine = self.delivery.engine()?;
+        let removing = engine.remove_shard(id("group", group)?, id("shard", shard)?);
+        promise(env, &engine, removing)
+    }
+
+    /// Reports that the host has the module of a shard in an open shared group. A "bound" event
+    /// precedes the shard's later events.
+    #[napi(catch_unwind)]
+    pub fn bind_shard(&self, shard: f64) -> Result<()> {
+        let shard = id("shard", shard)?;
+        self.delivery
+            .with_engine(|engine| engine.bind_shard(shard).map_err(|it| from_engine(&it)))
     }
 
     /// Stops a group and keeps its data.

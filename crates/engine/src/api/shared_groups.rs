@@ -1,7 +1,7 @@
 //! Engine methods for groups that several native shards share.
 //!
 //! A shared group is created like any other, with a descriptor whose first byte is 3. Methods for
-//! membership and leadership take its id, and all others the id of one of its shards.
+//! membership and leadership take its id or that of one of its shards, and all others a shard's.
 
 use std::sync::atomic::Ordering;
 
@@ -41,6 +41,9 @@ impl Engine {
             .ok_or(EngineError::NoSuchGroup(shard))?;
         self.0.events.push(Event::Bound { group: shard });
         replica.is_bound.store(true, Ordering::SeqCst);
+        if replica.was_lost.load(Ordering::SeqCst) && !replica.native.is_loaded() {
+            self.0.events.push(Event::StateLost { group: shard });
+        }
         Ok(())
     }
 }

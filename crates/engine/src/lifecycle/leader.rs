@@ -8,10 +8,12 @@ use crate::groups::Group;
 use crate::node::Shared;
 use crate::raft::{Raft, Replica};
 
-/// Looks up an open group and its openraft handle.
+/// Looks up an open group, by its id or that of one of its shards, and its openraft handle.
 pub(super) fn opened(shared: &Shared, id: u32) -> Result<(Arc<Group>, Raft), EngineError> {
     shared.check_open()?;
-    let group = shared.find(id).ok_or(EngineError::NoSuchGroup(id))?;
+    let of_shard = || Some(shared.find_shard(id)?.0);
+    let group = shared.find(id).or_else(of_shard);
+    let group = group.ok_or(EngineError::NoSuchGroup(id))?;
     let raft = group.raft().cloned().ok_or(EngineError::NoSuchGroup(id))?;
     Ok((group, raft))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, RaftError};
@@ -110,7 +111,8 @@ pub(crate) async fn status(shared: Arc<Shared>, id: u32) -> Result<GroupStatus, 
         voter_sets: sets.clone(),
         last_index: replica.log.state().next_index.saturating_sub(1),
         last_term: last.map_or(0, |last| last.leader_id.term),
-        bound: replica.is_bound(),
+        bound: replica.is_bound()
+            && (shared.find_shard(id)).is_none_or(|(_, it)| it.is_bound.load(Ordering::SeqCst)),
     })
 }
 

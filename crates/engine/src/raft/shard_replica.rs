@@ -23,6 +23,8 @@ pub(crate) struct ShardReplica {
     pub(crate) stamper: Arc<Stamper>,
     /// Whether the host has the shard's module, provided that it has bound the group.
     pub(crate) is_bound: AtomicBool,
+    /// Whether loading has failed. A host that binds the shard later must learn of that too.
+    pub(crate) was_lost: AtomicBool,
     /// The partially received leader state during a rebuild.
     pub(super) copy: Mutex<Option<SnapshotFileWriter>>,
     pub(super) coverage: Mutex<Coverage>,

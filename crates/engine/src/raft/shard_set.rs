@@ -109,6 +109,7 @@ impl ShardSet {
             chain,
             stamper: Arc::new(Stamper::new(self.world.clone())),
             is_bound: AtomicBool::new(false),
+            was_lost: AtomicBool::new(false),
             copy: Mutex::default(),
             coverage: Mutex::default(),
         });

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use raft_kv_state::SnapshotError;
 
@@ -180,6 +181,7 @@ async fn load_shard(
             if let Some(stored) = stored {
                 shard.chain.mark_damaged(&stored);
             }
+            shard.was_lost.store(true, Ordering::SeqCst);
             replica.events.push(Event::StateLost { group });
             if journal_error(&error).is_some() {
                 world::spawn(await_readable(
