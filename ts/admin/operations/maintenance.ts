@@ -1,19 +1,26 @@
 /** Node maintenance: leadership transfer, drain and the safe-to-stop check. */
 import { RaftKVError } from "../../base/errors.ts";
 import { ADMIN_DRAIN_MS } from "../../base/limits.ts";
-import { describeModuleOwner, type FleetGroup } from "../../cluster/placement/group.ts";
+import { asError } from "../../calls/call.ts";
+import {
+  describeModuleOwner,
+  type FleetGroup,
+  raftGroupOf,
+} from "../../cluster/placement/group.ts";
 import { eligibleVoters, lacksDiskFor, mustVacate } from "../../cluster/placement/safety.ts";
 import {
   canLead,
   type FleetNode,
   groupById,
   hasModule,
+  isBoundAnywhere,
   needsSuccessor,
   nodesBlockingDrain,
   votersOf,
 } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
-import { findGroup, findLatest, findNode } from "../lookup.ts";
+import { sharesGroup } from "../../cluster/planner/cluster-load.ts";
+import { findGroup, findLatest, findNode, findShard } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { Quorum, ReportsByNode } from "../reports/reports.ts";
 import type { DrainView, SafetyView, TransferredLeader } from "../types.ts";
@@ -25,9 +32,10 @@ export async function transferLeader(
   groupName: string,
   nodeName: string,
 ): Promise<TransferredLeader> {
-  const group = await findLatest(findGroup, ports, groupName);
+  const named = await findLatest(findGroup, ports, groupName);
   const node = await findLatest(findNode, ports, nodeName);
-  checkCanLead(ports, group, node);
+  checkCanLead(ports, named, node);
+  const group = named.sharedGroup === undefined ? named : await separate(ports, named.name, node);
   await ports.fleetCommand({ type: "preferLeader", name: group.name, node: node.id });
   const reached = async () => {
     const present = groupById(ports.fleet(), group.id);
@@ -46,6 +54,29 @@ export async function transferLeader(
     : `binds the code of ${describeModuleOwner(group)} and `;
   await pollUntil(ports, `${node.name} ${first}leads ${group.name}`, reached);
   return { group: group.name, leader: node.name };
+}
+
+/** Moves a shard out of a group that it shares with others, so that their leader stays. Returns its new record. */
+async function separate(ports: AdminPorts, name: string, node: FleetNode): Promise<FleetGroup> {
+  const sharing = { apart: true, leader: node.id, pinned: true } as const;
+  const isAlone = async () => {
+    const { groups } = ports.fleet();
+    // While the shard moves, its name may refer to either group.
+    const { group, lock } = await findLatest(findShard, ports, name);
+    const shard = groups.byId(group);
+    if (lock !== null || shard === undefined || groups.get(name) !== shard) return false;
+    if (!sharesGroup({ group: groups.byId(raftGroupOf(shard)) ?? shard })) return true;
+    checkCanLead(ports, shard, findNode(ports, node.name));
+    if (!isBoundAnywhere(ports.fleet(), shard.module)) return false;
+    await ports
+      .directoryCommand({ type: "move", shard: name, group, sharing, ...ports.ownership() })
+      .catch((error: unknown) => {
+        if (asError(error).code !== "SHARD_BUSY") throw error;
+      });
+    return false;
+  };
+  await pollUntil(ports, `${name} has a group of its own`, isAlone, ADMIN_DRAIN_MS);
+  return findGroup(ports, name);
 }
 
 function checkCanLead(ports: AdminPorts, group: FleetGroup, node: FleetNode): void {

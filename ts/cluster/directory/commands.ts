@@ -1,7 +1,9 @@
 /** The directory's commands, queries and replies. Field names are wire and log format. */
+
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import type { Sharing } from "../placement/commands.ts";
 import type {
   DirectoryState,
   IndexRollouts,
@@ -133,6 +135,8 @@ export interface Plan extends WorkflowLease {
 export interface SplitShard extends WorkflowLease {
   readonly type: "split";
   readonly shard: string;
+  /** Where the new shard goes if it shares a group. Needs feature level 5. */
+  readonly sharing?: Sharing;
 }
 
 /** Starts the merge of one shard into its left neighbour, whatever their statistics are. */
@@ -145,6 +149,16 @@ export interface MergeShard extends WorkflowLease {
 export interface ConvertShard extends WorkflowLease {
   readonly type: "convert";
   readonly shard: string;
+}
+
+/** Starts to copy a shard into another group. It keeps its name. Needs feature level 5. */
+export interface MoveShard extends WorkflowLease {
+  readonly type: "move";
+  readonly shard: string;
+  /** The id that the shard must still have. */
+  readonly group: number;
+  /** Where it goes if it shares a group. */
+  readonly sharing: Sharing;
 }
 
 /** Records that a step was carried out. Late and repeated ones change nothing. */
@@ -191,6 +205,7 @@ export type DirectoryCommand =
   | SplitShard
   | MergeShard
   | ConvertShard
+  | MoveShard
   | Advance
   | Fail
   | Claim;
@@ -232,6 +247,7 @@ export interface DirectoryReplies {
   /** The workflow that was started. */
   split: { readonly ok: true; readonly workflow: Workflow } | DirectoryError;
   merge: { readonly ok: true; readonly workflow: Workflow } | DirectoryError;
+  move: { readonly ok: true; readonly workflow: Workflow } | DirectoryError;
   convert: { readonly ok: true };
   /** The workflow as it is now; `null` when it is over. */
   advance: { readonly ok: true; readonly workflow: Workflow | null };

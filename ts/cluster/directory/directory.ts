@@ -88,6 +88,7 @@ function applyDirectoryCommand(state: DirectoryState, command: DirectoryCommand)
       return [{ ok: true, started: planned.started }, planned.state];
     }
     case "split":
+    case "move":
     case "merge": {
       const started = startRequestedTransfer(state, command);
       if ("code" in started) return refuse(state, started.code, started.message);

@@ -1,12 +1,19 @@
-/** The splits and merges that the planner or an operator has decided on. */
+/** The splits, merges and moves that the planner or an operator has decided on. */
 import { TRANSFERS_AT_ONCE } from "../../base/limits.ts";
-import type { DirectoryErrorCode, MergeShard, SplitShard, WorkflowLease } from "./commands.ts";
+import type {
+  DirectoryErrorCode,
+  MergeShard,
+  MoveShard,
+  SplitShard,
+  WorkflowLease,
+} from "./commands.ts";
 import {
   findShard,
   pendingShards,
   remainingShards,
   runningTransfers,
   startMerge,
+  startMigration,
   startSplit,
 } from "./start-transfers.ts";
 import {
@@ -29,17 +36,17 @@ export interface Started {
   readonly state: DirectoryState;
 }
 
-/** Starts a split or merge regardless of statistics. Shard count and concurrency limits apply. */
+/** Starts a transfer regardless of statistics. Shard count and concurrency limits apply. */
 export function startRequestedTransfer(
   state: DirectoryState,
-  command: SplitShard | MergeShard,
+  command: SplitShard | MergeShard | MoveShard,
 ): Started | NotStarted {
   const found = findShard(state, command.shard);
   if (found === undefined)
     return { code: "NO_SUCH_SHARD", message: `there is no shard ${command.shard}` };
   // No lease, so that the directory's leader can claim it.
   const lease = { ...command, lockPeriod: 0 };
-  const start = command.type === "split" ? split : merge;
+  const start = { split, merge, move }[command.type];
   const next = busyReason(state, found.shard) ?? start(state, found.keyspace, found.shard, lease);
   if ("code" in next) return next;
   return { workflow: next.workflows.get(state.nextWorkflow) as Workflow, state: next };
@@ -74,6 +81,20 @@ function split(
     return { code: "SPLIT_IMPOSSIBLE", message };
   }
   return startSplit(state, keyspace, shard, lease);
+}
+
+function move(
+  state: DirectoryState,
+  keyspace: KeyspaceEntry,
+  shard: DirectoryShard,
+  command: WorkflowLease & Partial<Pick<MoveShard, "group">>,
+): DirectoryState | NotStarted {
+  if (shard.group === command.group && !needsMigration(keyspace, shard))
+    return startMigration(state, keyspace, shard, command, shard.name);
+  return {
+    code: "SHARD_BUSY",
+    message: `shard ${shard.name} has just moved, or is about to migrate`,
+  };
 }
 
 function merge(

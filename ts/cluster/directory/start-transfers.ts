@@ -1,6 +1,6 @@
 /** Adds the workflows of splits, merges and migrations, and counts those that are running. */
 import { isInMemory } from "../../base/durability.ts";
-import type { ConvertShard, WorkflowLease } from "./commands.ts";
+import type { ConvertShard, SplitShard, WorkflowLease } from "./commands.ts";
 import {
   type DirectoryShard,
   type DirectoryState,
@@ -85,8 +85,12 @@ export function findShard(
   return undefined;
 }
 
-function commonOf(state: DirectoryState, { node, now, lockPeriod }: WorkflowLease) {
+function commonOf(
+  state: DirectoryState,
+  { node, now, lockPeriod, sharing }: WorkflowLease & Pick<SplitShard, "sharing">,
+) {
   return {
+    ...(sharing && { sharing }),
     id: state.nextWorkflow,
     transfer: state.nextTransfer,
     startedAt: now,
@@ -110,10 +114,11 @@ export function startMigration(
   keyspace: KeyspaceEntry,
   shard: DirectoryShard,
   lease: WorkflowLease,
+  newName: string = successorName(shard.name),
 ): DirectoryState {
   const { name, token, group, start, end } = shard;
   const common = commonOf(state, lease);
-  const receiver = { name: successorName(name), token: workflowToken(common.id), group: null };
+  const receiver = { name: newName, token: workflowToken(common.id), group: null };
   const workflow: MigrationWorkflow = {
     ...common,
     kind: "convert",

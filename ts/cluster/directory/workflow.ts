@@ -5,6 +5,8 @@
  * be aborted through `copy`; from `handOver` on it only rolls forward.
  */
 
+import type { Sharing } from "../placement/commands.ts";
+
 interface WorkflowCommon {
   /** Counts up in the directory; never reused. */
   readonly id: number;
@@ -58,6 +60,8 @@ interface TransferCommon extends WorkflowCommon {
   readonly isForKept?: true;
   /** The new receiver is not stored on disk. */
   readonly inMemory?: true;
+  /** Where the new receiver goes if it shares a group. */
+  readonly sharing?: Sharing;
 }
 
 /** Moves the upper half of a shard into a new one. */
@@ -75,7 +79,7 @@ export interface MergeWorkflow extends TransferCommon {
   readonly receiver: OpenGroup;
 }
 
-/** Migrates a whole shard into a new native shard, which replaces it. */
+/** Migrates a whole shard into a new native shard, which replaces it. In a *move* both have the same name. */
 export interface MigrationWorkflow extends TransferCommon {
   readonly kind: "convert";
   readonly step: "createGroup" | TransferStep | "removeGroup";
@@ -128,6 +132,11 @@ export function nextStep(workflow: Workflow): Workflow | null {
       return step && { ...workflow, step };
     }
   }
+}
+
+/** Whether the workflow takes a shard to another group. */
+export function isMove(workflow: Workflow): workflow is MigrationWorkflow {
+  return workflow.kind === "convert" && workflow.sender.name === workflow.receiver.name;
 }
 
 /** Whether the workflow moves a range. */

@@ -3,9 +3,10 @@ import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import {
   encodeShardPrefix,
   type NativeShardSettings,
+  SHARED_PREFIX,
   shardPrefixLength,
 } from "../../replica/addon/shard-descriptor.ts";
-import type { FleetGroup } from "../placement/group.ts";
+import { type FleetGroup, isSharedGroup } from "../placement/group.ts";
 
 /** The identity and configuration of a group. */
 export type HostedGroup = Pick<FleetGroup, "id" | "name" | "module" | "settings">;
@@ -17,6 +18,7 @@ export function encodeGroupDescriptor({
   settings,
 }: Omit<HostedGroup, "id">): Uint8Array {
   const own = encodeValue({ name, module, settings });
+  if (isSharedGroup({ settings })) return Buffer.concat([SHARED_PREFIX, own]);
   const { kept } = settings as { readonly kept?: NativeShardSettings };
   return kept === undefined ? own : Buffer.concat([encodeShardPrefix(kept), own]);
 }

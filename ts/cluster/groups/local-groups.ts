@@ -9,7 +9,8 @@ import type { Host } from "../../replica/host/host.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 import type { StateMachine } from "../../replica/machine/machine.ts";
 import type { Sessions } from "../../replica/machine/sessions.ts";
-import type { FleetGroup } from "../placement/group.ts";
+import { SharedGroupMachine } from "../../replica/machine/shared-group-machine.ts";
+import { type FleetGroup, isSharedGroup } from "../placement/group.ts";
 import type { GroupChange } from "../placement/group-index.ts";
 import {
   FLEET_GROUP,
@@ -21,6 +22,7 @@ import {
 import { decodeGroupDescriptor, encodeGroupDescriptor, type HostedGroup } from "./descriptor.ts";
 import { FallbackCreator } from "./fallback-creator.ts";
 import { addressesOf, RemoteGroups } from "./remote-groups.ts";
+import { ShardLists } from "./shard-list.ts";
 import { Waiters } from "./waiters.ts";
 
 /** Group removals after which a node cleans up their leftover state. */
@@ -43,9 +45,13 @@ export interface GroupsContext {
   attached(replica: Replica): void;
   /** Called when a replica is gone, so its pending results will never arrive. */
   detached(group: number): void;
+  /** Resolves once nothing stands in for the module of a shard in a shared group. */
+  withdrawStandIn(shard: number): Promise<void> | undefined;
   /** Reports a failure that will be retried. */
   warn(message: string, cause: unknown): void;
 }
+
+const buildSharedGroup: BuildMachine = () => new SharedGroupMachine();
 
 /** The delay before retrying a group that failed to open. */
 const RETRY_MS = 500;
@@ -59,7 +65,8 @@ const WARN_AGAIN_MS = 60_000;
  * Reconciliation is idempotent, so the next run completes one that a crash interrupted. Each
  * group's own log decides its membership: the leader adds and removes replicas, which the engine
  * reports through `memberWanted` and `memberRemoved`. Only a new group's first member, or a
- * fallback creator, initializes the group.
+ * fallback creator, initializes the group. In the same way, a shared group's log adds and removes its
+ * shards, which the engine reports through `shardAdded` and `shardRemoved`.
  */
 export class LocalGroups {
   /** The last error of each replica that failed to open. */
@@ -69,7 +76,7 @@ export class LocalGroups {
   private readonly node: number;
   private readonly context: GroupsContext;
   private readonly builders = new Map<string, BuildMachine>();
-  /** Groups with a replica in the engine, open or not. */
+  /** Groups with a replica in the engine, open or not, and the shards of the open shared ones. */
   private readonly stored = new Map<number, HostedGroup>();
   /** Stored groups that have not appeared in the local fleet state yet. */
   private readonly notInFleetYet = new Set<number>();
@@ -82,6 +89,7 @@ export class LocalGroups {
   private readonly fallbackCreator: FallbackCreator;
   private readonly removing = new Set<number>();
   private readonly remote: RemoteGroups;
+  private readonly shardLists: ShardLists;
   private readonly tombstones: TombstoneCompactor;
   private readonly awaitingOpen = new Waiters<Replica>();
   private readonly awaitingLeader = new Waiters<void>();
@@ -97,6 +105,12 @@ export class LocalGroups {
     this.node = node;
     this.context = context;
     this.remote = new RemoteGroups(engine, node);
+    this.shardLists = new ShardLists({
+      engine,
+      fleet: context.fleet,
+      leads: (group) => !this.closed && host.leadOf(group).leading,
+      failed: (action, error) => this.failed(action, error),
+    });
     this.tombstones = new TombstoneCompactor(engine);
     this.fallbackCreator = new FallbackCreator(node, context.isReachable, (id) =>
       this.reconcileById(id),
@@ -116,9 +130,18 @@ export class LocalGroups {
     return this.builders.has(module);
   }
 
+  /** A shared group counts as bound once any of its shards is, so that it prefers a leader that serves. */
+  private builderOf(group: HostedGroup): BuildMachine | undefined {
+    if (!isSharedGroup(group)) return this.builders.get(group.module);
+    const shards = groupById(this.context.fleet(), group.id)?.shards ?? [];
+    return shards.some(({ module }) => this.isBound(module)) ? buildSharedGroup : undefined;
+  }
+
   /** Whether the module is bound and this node stores or creates a replica. */
   private isHere(group: FleetGroup): boolean {
-    return this.isBound(group.module) && (this.stored.has(group.id) || this.isCreator(group));
+    return (
+      this.builderOf(group) !== undefined && (this.stored.has(group.id) || this.isCreator(group))
+    );
   }
 
   /** Whether the local replica is open. */
@@ -132,9 +155,31 @@ export class LocalGroups {
     return isUnbound && !this.removing.has(group) ? this.stored.get(group) : undefined;
   }
 
-  /** The groups with a local replica, open or not. */
+  /** The shards and consensus groups with a local replica, open or not. */
   storedGroups(): Iterable<number> {
-    return this.stored.keys();
+    return this.stored
+      .values()
+      .filter((it) => !isSharedGroup(it))
+      .map(({ id }) => id);
+  }
+
+  /** The Raft groups with a local replica: shared groups take the place of their shards. */
+  storedRaftGroups(): Iterable<number> {
+    return this.stored.keys().filter((id) => this.shardLists.groupOf(id) === undefined);
+  }
+
+  /** The shards that a local replica applies its log to. Unless it is shared, that is the group itself. */
+  shardsIn(group: number): number[] {
+    const stored = this.stored.get(group);
+    return stored !== undefined && isSharedGroup(stored)
+      ? this.shardLists.shardsIn(group)
+      : [group];
+  }
+
+  /** The open replica of the shared group that a local shard is in. */
+  sharedGroupOf(shard: number): Replica | undefined {
+    const group = this.shardLists.groupOf(shard);
+    return group !== undefined && this.opened.has(group) ? this.host.replica(group) : undefined;
   }
 
   /** The groups whose local replica is being opened or created. */
@@ -158,7 +203,7 @@ export class LocalGroups {
   reconcile(): void {
     if (this.closed) return;
     const fleet = this.context.fleet();
-    for (const group of fleet.groups.values()) this.reconcileOne(group);
+    for (const group of fleet.groups.all()) this.reconcileOne(group);
     for (const id of [...this.remote.groups(), ...this.stored.keys()]) {
       if (isGroupDeleted(fleet, id)) this.forget(id);
     }
@@ -194,7 +239,7 @@ export class LocalGroups {
     const replica = this.host.replica(id);
     if (replica !== undefined && this.opened.has(id)) return replica;
     const running = this.opening.get(id);
-    const mayOpen = (this.stored.has(id) || this.isCreator(group)) && !this.removing.has(id);
+    const mayOpen = (this.stored.has(id) || this.isCreator(group)) && !this.isBlocked(id);
     if (running === undefined && !mayOpen) return undefined;
     return (running ?? this.start(group)).catch((error: unknown): undefined => {
       if (this.closed || isRemoved(this.context.fleet(), id)) throw error;
@@ -210,6 +255,7 @@ export class LocalGroups {
    */
   async ready(group: FleetGroup): Promise<void> {
     const { id, name } = group;
+    if (group.sharedGroup !== undefined) return this.shardReady(group, group.sharedGroup);
     const isCreated = () => groupById(this.context.fleet(), id)?.created;
     const isUnknown = () => isInMemory(group) && isCreated() === false;
     // A replica without its module does not report leaders.
@@ -220,9 +266,40 @@ export class LocalGroups {
     }
   }
 
+  /** On a member of the shared group, also waits until its log has added the shard. */
+  private async shardReady(shard: FleetGroup, sharedGroup: number): Promise<void> {
+    const group = groupById(this.context.fleet(), sharedGroup);
+    if (group !== undefined) await this.ready(group);
+    if (isRemoved(this.context.fleet(), shard.id)) throw groupRemovedError(shard.name);
+    if (!this.stored.has(sharedGroup) || this.stored.has(shard.id)) return;
+    await this.awaitingLeader.wait(shard.id, GROUP_WAIT_MS_MAX, () => noLeaderError(shard));
+  }
+
   /** Wakes callers that are waiting for the group's leader. */
   leaderChanged(replica: Replica): void {
     if (replica.isServed) this.awaitingLeader.resolve(replica.group);
+    if (replica.leading) this.elected(replica.group);
+  }
+
+  /** Takes up the changes of a shared group's shards that an earlier leader has left. */
+  elected(id: number): void {
+    const group = groupById(this.context.fleet(), id);
+    if (group !== undefined) this.shardLists.update(group);
+  }
+
+  /** Handles a shard in the local replica of a shared group: a new one, or all when the group opens. */
+  shardAdded(group: number, shard: number, descriptor: Uint8Array): void {
+    this.shardLists.added(group, shard);
+    this.awaitingLeader.resolve(shard);
+    this.memberWanted(shard, descriptor);
+    if (isGroupDeleted(this.context.fleet(), shard)) this.elected(group);
+  }
+
+  /** Handles a shard that the engine no longer has, because it was removed or its group has closed. */
+  shardRemoved(shard: number): void {
+    this.host.detach(shard);
+    this.shardLists.removed(shard);
+    this.forgetReplica(shard);
   }
 
   /** Takes over the creation of groups that were waiting for a peer that is now unreachable. */
@@ -241,13 +318,22 @@ export class LocalGroups {
 
   /** Handles this node's removal from a group. The engine has deleted the replica. */
   memberRemoved(group: number): void {
+    this.countTombstone();
+    this.forgetReplica(group);
+  }
+
+  private forgetShards(group: number): void {
+    for (const shard of this.shardLists.shardsIn(group)) this.shardRemoved(shard);
+  }
+
+  private forgetReplica(group: number): void {
+    this.forgetShards(group);
     this.stored.delete(group);
     this.unboundIds.delete(group);
     this.opened.delete(group);
     this.failures.delete(group);
     // A pending open may bind a re-added member, which needs a new replica from its first event.
     this.opening.delete(group);
-    this.countTombstone();
     this.reconcileById(group);
     this.context.detached(group);
   }
@@ -268,6 +354,7 @@ export class LocalGroups {
       // Drain the closed replica's events so that they do not reach its successor.
       await this.host.handled();
     } finally {
+      this.forgetShards(id);
       this.removing.delete(id);
       if (!this.closed) this.reconcileAfterReopen(group);
     }
@@ -297,14 +384,20 @@ export class LocalGroups {
 
   private reconcileOne(group: FleetGroup): void {
     if (group.id === FLEET_GROUP) return;
+    if (group.sharedGroup !== undefined) {
+      if (this.stored.has(group.id)) this.openSoon(group);
+      else this.routeToMembers(group);
+      return;
+    }
     if (group.created) this.awaitingLeader.resolve(group.id);
-    const isBound = this.isBound(group.module);
+    this.shardLists.update(group);
+    const isBound = this.builderOf(group) !== undefined;
     this.fallbackCreator.follow(group, isBound, this.stored.has(group.id));
     if (group.state === "removing") this.takeDown(group);
     else if (!isBound && this.fallbackCreator.has(group.id)) this.initializeUnbound(group);
     else if (this.waitsForLostCreator(group)) this.takeOverCreation(group);
     else if (this.stored.has(group.id) || this.isCreator(group)) this.openSoon(group);
-    else this.routeToMembers(group);
+    else if (!isSharedGroup(group)) this.routeToMembers(group);
   }
 
   /** Cleans up after a group that the fleet has deleted. */
@@ -342,7 +435,8 @@ export class LocalGroups {
   }
 
   /** Whether this node should initialize a new group. */
-  private isCreator({ id, created, members }: FleetGroup): boolean {
+  private isCreator({ id, created, members, sharedGroup }: FleetGroup): boolean {
+    if (sharedGroup !== undefined) return false;
     return !created && (members[0] === this.node || this.fallbackCreator.has(id));
   }
 
@@ -368,10 +462,16 @@ export class LocalGroups {
     begun.catch((error: unknown) => this.failed(`initialize ${group.name}`, error));
   }
 
+  /** Whether a replica is being closed, or is that of a shard whose shared group is not open. */
+  private isBlocked(id: number): boolean {
+    const group = this.shardLists.groupOf(id);
+    return this.removing.has(id) || (group !== undefined && !this.opened.has(group));
+  }
+
   private openSoon(group: HostedGroup): void {
-    const { id, name, module } = group;
-    if (this.opened.has(id) || this.opening.has(id) || this.removing.has(id)) return;
-    if (this.builders.has(module)) {
+    const { id, name } = group;
+    if (this.opened.has(id) || this.opening.has(id) || this.isBlocked(id)) return;
+    if (this.builderOf(group) !== undefined) {
       this.start(group).catch((error: unknown) => this.openFailed(group, error));
     } else if (this.shouldOpenUnbound(id)) {
       this.openUnbound(id).catch((error: unknown) =>
@@ -384,7 +484,8 @@ export class LocalGroups {
   private openFailed({ id, name }: HostedGroup, error: unknown): void {
     const known = groupById(this.context.fleet(), id);
     const isShut = this.stored.has(id) && this.host.replica(id) === undefined;
-    if (known?.state === "active" && isShut && !this.closed) this.routeToMembers(known);
+    if (known?.state === "active" && isShut && !this.closed && !isSharedGroup(known))
+      this.routeToMembers(known);
     if (!isReplicaRemoved(error)) this.failures.set(id, error);
     this.failed(`open ${name}`, error);
   }
@@ -419,19 +520,23 @@ export class LocalGroups {
 
   private async openReplica(group: HostedGroup): Promise<Replica> {
     const { id, name, module, settings } = group;
-    const build = this.builders.get(module);
+    const build = this.builderOf(group);
     if (build === undefined) throw new Error(`the code of ${module} is not bound`);
-    const replica = this.host.attach(id, name, (sessions) => build(group, sessions));
+    const withdrawn = this.context.withdrawStandIn(id);
+    if (withdrawn !== undefined) await withdrawn;
+    const sharedGroup = this.sharedGroupOf(id);
+    if (withdrawn !== undefined && sharedGroup === undefined) throw replicaRemovedError(name);
+    const replica = this.host.attach(id, name, (sessions) => build(group, sessions), sharedGroup);
     this.context.attached(replica);
     if (this.stored.has(id)) this.remote.becameLocal(id);
     try {
-      const known = this.context.fleet().groups.get(name);
-      const creates = known?.id === id && this.isCreator(known);
+      const known = groupById(this.context.fleet(), id);
+      const creates = known !== undefined && this.isCreator(known);
       // Repeat a creation that a crash interrupted.
       if (creates) this.initialized.add(id);
       replica.leaseSlot = creates
         ? await this.initialize(known, true)
-        : await this.engine.bindGroup(id);
+        : await this.bindReplica(replica);
       const isReplaced = (this.host.replica(id) ?? replica) !== replica;
       if (isReplaced || !this.opening.has(id)) throw replicaRemovedError(name);
       replica.allowReadLeases();
@@ -440,11 +545,28 @@ export class LocalGroups {
       this.failures.delete(id);
       this.unboundIds.delete(id);
       this.awaitingOpen.resolve(id, replica);
+      for (const shard of this.shardLists.shardsIn(id))
+        this.openSoon(this.stored.get(shard) as HostedGroup);
       return replica;
     } catch (error) {
       if (this.host.replica(id) === replica) this.host.detach(id);
       throw error;
     }
+  }
+
+  /** Resolves to the lease slot. */
+  private async bindReplica(replica: Replica): Promise<number> {
+    const { group, sharedGroup } = replica;
+    if (sharedGroup === undefined) return this.engine.bindGroup(group);
+    try {
+      this.engine.bindShard(group);
+    } catch (error) {
+      // The group has reopened since it reported the shard, and reports it again if it still has it.
+      if (isReplicaRemoved(error)) this.shardRemoved(group);
+      throw error;
+    }
+    replica.leaseSlot = sharedGroup.leaseSlot;
+    return sharedGroup.leaseSlot;
   }
 
   private initialize(group: FleetGroup, isBound: boolean): Promise<number> {
@@ -484,7 +606,10 @@ export class LocalGroups {
       await this.opening.get(id)?.catch(() => undefined);
       this.host.detach(id);
       this.opened.delete(id);
+      // A shard stays stored until its shared group's leader removes it from the log.
+      if (this.shardLists.groupOf(id) !== undefined) return true;
       await this.engine.removeGroup(id);
+      this.forgetShards(id);
       this.stored.delete(id);
       this.unboundIds.delete(id);
       this.initialized.delete(id);
@@ -539,7 +664,7 @@ class TombstoneCompactor {
   async add({ nextGroup, groups }: FleetState): Promise<void> {
     if (++this.count < GROUPS_LEFT_OVER_MAX) return;
     this.count = 0;
-    const existing = [FLEET_GROUP, ...Array.from(groups.values(), ({ id }) => id)];
+    const existing = [FLEET_GROUP, ...Array.from(groups.all(), ({ id }) => id)];
     await this.engine.forgetRemoved(nextGroup, existing);
   }
 }

@@ -6,7 +6,7 @@ import {
   eligibleNodes,
   type FleetNode,
   type FleetState,
-  hasModule,
+  hasCode,
 } from "../placement/state.ts";
 import { isUrgent, nextTarget, nextTargets } from "../placement/targets.ts";
 
@@ -60,7 +60,7 @@ export class RestartGrace {
       this.waits(fleet, fleet.groups.byId(id) as FleetGroup, now);
     const waiting = isAnyBack ? nextTargets(fleet, limit).findIndex(waits) : -1;
     const isAnyLeaderless =
-      waiting >= 0 && fleet.groups.values().some((it) => needsMoveToLead(fleet, it));
+      waiting >= 0 && fleet.groups.raftGroups().some((it) => needsMoveToLead(fleet, it));
     this.leaderlessSince = isAnyLeaderless ? (this.leaderlessSince ?? now) : undefined;
     if (waiting < 0 || canGrowSingleVoterGroup(fleet)) return limit;
     return now - (this.leaderlessSince ?? now) < RETURN_LEADERLESS_MS ? waiting : limit;
@@ -71,8 +71,8 @@ export class RestartGrace {
     return group.members.some((id) => {
       const [node, back] = [fleet.nodes.get(id), this.restarts.get(id)];
       if (node === undefined || back === undefined || now >= back.until) return false;
-      const hadIt = back.former === undefined || hasModule(back.former, group.module);
-      return hadIt && !hasModule(node, group.module);
+      const hadIt = back.former === undefined || hasCode(back.former, group);
+      return hadIt && !hasCode(node, group);
     });
   }
 }
@@ -81,5 +81,6 @@ export class RestartGrace {
 function needsMoveToLead(fleet: FleetState, group: FleetGroup): boolean {
   const leaders = group.created ? group.members : [];
   if (leaders.some((node) => canLead(fleet, group, node))) return false;
-  return eligibleNodes(fleet, group.module).length > 0 && nextTarget(fleet, group) !== null;
+  const isAble = (node: FleetNode) => hasCode(node, group);
+  return eligibleNodes(fleet, null, isAble).length > 0 && nextTarget(fleet, group) !== null;
 }

@@ -5,12 +5,13 @@ import { pause } from "../../base/flow/deadline.ts";
 import { shareable } from "../../base/redaction.ts";
 import { afterEffect } from "../../calls/call.ts";
 import type { NodeContext } from "../node-context.ts";
-import { type FleetGroup, isLearner, isNativeGroup } from "../placement/group.ts";
+import { type FleetGroup, isLearner, isNativeGroup, isSharedGroup } from "../placement/group.ts";
 import { lacksDiskFor } from "../placement/safety.ts";
 import {
   FLEET_GROUP,
   type FleetNode,
   groupsOfNode,
+  hasCode,
   hasModule,
   needsSuccessor,
   nodesBlockingDrain,
@@ -180,8 +181,8 @@ export class Departure {
     const staying = this.staying().filter(({ unreachableSince }) => unreachableSince === null);
     const { fleet, nodeId } = this.core;
     if (staying.every(({ id }) => lacksDiskFor(fleet, {}, id))) return undefined;
-    const held = groupsOfNode(fleet, nodeId).filter((group) =>
-      needsSuccessor(fleet, group, nodeId),
+    const held = groupsOfNode(fleet, nodeId).filter(
+      (group) => !isSharedGroup(group) && needsSuccessor(fleet, group, nodeId),
     );
     const successorsOf = (group: FleetGroup) => {
       const able = staying.filter(({ id }) => !lacksDiskFor(fleet, group, id));
@@ -208,7 +209,7 @@ export class Departure {
       (isNativeGroup(group) && group.created) ||
       staying
         .filter(({ id }) => !lacksDiskFor(fleet, group, id))
-        .some((node) => hasModule(node, group.module) || (group.system && this.isNew(node)));
+        .some((node) => hasCode(node, group) || (group.system && this.isNew(node)));
     const held = groupsOfNode(fleet, nodeId);
     const moving = held.filter(canMove);
     return moving.length < held.length && moving.every(isFollowed);

@@ -34,7 +34,7 @@ export function balancingRound(state: FleetState, limit: number): BalancingRound
   const next = changed.reduce(withGroup, state);
   const growing = [
     ...doubled.filter((group) => wantedTarget(next, group).members.length > 2),
-    ...state.groups.values().filter((group) => isHalfway(state, group)),
+    ...state.groups.raftGroups().filter((group) => isHalfway(state, group)),
   ];
   const makesPair = doubled.some((group) => wantsMore(group) && !growing.includes(group));
   const kind = { makesPair, movesData: changed.some(({ system }) => !system) };
@@ -64,7 +64,7 @@ function isHalfway(state: FleetState, group: FleetGroup): boolean {
 export function canGrowSingleVoterGroup(state: FleetState): boolean {
   if (state.nodes.size < 2) return false;
   return state.groups
-    .values()
+    .raftGroups()
     .some(
       (group) =>
         isHalfway(state, group) ||

@@ -164,6 +164,22 @@ export interface AddGroup extends GroupOverrides {
   readonly module: string;
   readonly settings: GroupSettings;
   readonly token: string;
+  /** Places a shard in a shared group. This and `replaces` need feature level 5. */
+  readonly sharing?: Sharing;
+  /** The id of the shard with the same name whose keys this one is going to receive. */
+  readonly replaces?: number;
+}
+
+/** Which shared group a new shard enters. By default it is the largest that suits it, or else a new one. */
+export interface Sharing {
+  /** This one, if it suits the shard. */
+  readonly into?: number;
+  /** One that this member leads. */
+  readonly leader?: number;
+  /** A new one. */
+  readonly apart?: true;
+  /** An operator has chosen the new group's `leader`, so no other shard may enter. */
+  readonly pinned?: true;
 }
 
 /** Removes a group. With `token`, only if the group was added with that token. */

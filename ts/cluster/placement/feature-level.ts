@@ -8,7 +8,7 @@
  * | 2 | 0.3.0 | feature levels, and jobs with values that are not JSON |
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
  * | 4 | 0.5.0 | segments of idempotency keys, levels that leave transactions off, the directory's `convert` command, a policy's `kind`, the fleet's record of restore points |
- * | 5 | 0.6.0 | indexes with an `{ each }` field |
+ * | 5 | 0.6.0 | indexes with an `{ each }` field, and shared groups |
  *
  * Levels below that of the previous release remain in stored fleet state: in logs, and for nodes that have been
  * down since an upgrade that stopped all nodes.
@@ -20,6 +20,9 @@ import type { FleetNode, FleetState } from "./state.ts";
 export const FIRST_FEATURE_LEVEL = 1;
 /** The level that indexes with an `{ each }` field need. */
 export const ELEMENT_INDEXES_LEVEL = 5;
+/** The level from which shards share groups, and move between them. */
+export const SHARING_LEVEL = 5;
+
 /** The level of this release. */
 export const FEATURE_LEVEL = 5;
 /**

@@ -1,5 +1,6 @@
 /** The fleet's collection of groups. */
-import type { FleetGroup } from "./group.ts";
+import { isDeepStrictEqual } from "node:util";
+import { type FleetGroup, isSharedGroup, placedIn } from "./group.ts";
 import { Trie } from "./trie.ts";
 
 /** The width of the hash in the name index. */
@@ -12,7 +13,7 @@ export interface GroupChange {
 }
 
 /**
- * An immutable collection of groups, indexed by id and by unique name. Most commands change one
+ * An immutable collection of groups, indexed by id and by name. Most commands change one
  * group of many, so versions share structure and a diff visits only the changes.
  */
 export class FleetGroups {
@@ -29,13 +30,16 @@ export class FleetGroups {
     this.size = size;
   }
 
-  /** Looks up a group by name. */
+  /** Looks up a group by name. While a shard moves, that is its sender until it is removed. */
   get(name: string): FleetGroup | undefined {
-    for (const id of this.idsByName.get(hashOf(name)) ?? []) {
-      const group = this.groups.get(id);
-      if (group?.name === name) return group;
-    }
-    return undefined;
+    const named = this.named(name);
+    return named.find(({ state }) => state === "active") ?? named[0];
+  }
+
+  /** The groups with a name, oldest first. Only a shard that changes its group has several. */
+  named(name: string): FleetGroup[] {
+    const ids = this.idsByName.get(hashOf(name)) ?? [];
+    return ids.flatMap((id) => this.groups.get(id) ?? []).filter((it) => it.name === name);
   }
 
   /** Looks up a group by id. */
@@ -43,13 +47,34 @@ export class FleetGroups {
     return this.groups.get(id);
   }
 
-  /** All groups, in the order of their ids. */
-  values(): FleetGroup[] {
+  /** All records, in the order of their ids. */
+  all(): FleetGroup[] {
     return this.groups.values();
   }
 
-  /** Returns a copy with the group added or replaced. */
+  /** What calls are sent to: shards, consensus groups and system groups, but no shared groups. */
+  values(): FleetGroup[] {
+    return this.all().filter((group) => !isSharedGroup(group));
+  }
+
+  /** What has a log, members and a leader of its own: everything but the shards of shared groups. */
+  raftGroups(): FleetGroup[] {
+    return this.all().filter(({ sharedGroup }) => sharedGroup === undefined);
+  }
+
+  /** Returns a copy with the group added or replaced. A shared group's shards follow it. */
   with(group: FleetGroup): FleetGroups {
+    let next = this.withRecord(group);
+    const before = this.groups.get(group.id);
+    if (before === undefined || hasSamePlacement(before, group)) return next;
+    for (const { id } of group.shards ?? []) {
+      const shard = this.groups.get(id);
+      if (shard !== undefined) next = next.withRecord(placedIn(group, shard));
+    }
+    return next;
+  }
+
+  private withRecord(group: FleetGroup): FleetGroups {
     const { id, name } = group;
     const groups = this.groups.with(id, group);
     if (this.groups.get(id) !== undefined)
@@ -59,14 +84,13 @@ export class FleetGroups {
     return new FleetGroups(groups, this.idsByName.with(hash, ids), this.size + 1);
   }
 
-  /** Returns a copy without the named group. */
-  without(name: string): FleetGroups {
-    const group = this.get(name);
-    if (group === undefined) return this;
+  /** Returns a copy without a group. */
+  without({ id, name }: Pick<FleetGroup, "id" | "name">): FleetGroups {
+    if (this.groups.get(id) === undefined) return this;
     const hash = hashOf(name);
-    const ids = (this.idsByName.get(hash) ?? []).filter((id) => id !== group.id);
+    const ids = (this.idsByName.get(hash) ?? []).filter((other) => other !== id);
     const idsByName = this.idsByName.with(hash, ids.length === 0 ? undefined : ids);
-    return new FleetGroups(this.groups.with(group.id, undefined), idsByName, this.size - 1);
+    return new FleetGroups(this.groups.with(id, undefined), idsByName, this.size - 1);
   }
 
   /** The groups that were added, changed or removed since an earlier version. */
@@ -75,6 +99,13 @@ export class FleetGroups {
       .changesSince(before.groups)
       .map(([old, next]) => ({ before: old, after: next }));
   }
+}
+
+/** Whether a change left nothing for a shared group's shards to copy. */
+function hasSamePlacement(before: FleetGroup, after: FleetGroup): boolean {
+  return (
+    after.shards === undefined || isDeepStrictEqual(placedIn(before, after), placedIn(after, after))
+  );
 }
 
 /** FNV-1a over the name's UTF-16 units. */

@@ -6,8 +6,14 @@ import type { Gap } from "./recovery-gaps.ts";
 /** Plain data that the fleet stores for opening a group's replicas. */
 export type GroupSettings = Readonly<Record<string, unknown>>;
 
+/** A shard, as the record of its shared group lists it. */
+export interface SharedShard {
+  readonly id: number;
+  readonly module: string;
+}
+
 /**
- * A consensus group. `members` and `learners` are its *target*. The group's leader changes the Raft
+ * A consensus group, or a shard in a shared one. `members` and `learners` are its *target*. The group's leader changes the Raft
  * membership to match and confirms it, after which balancing may set the next target.
  */
 export interface FleetGroup extends GroupOverrides {
@@ -53,13 +59,45 @@ export interface FleetGroup extends GroupOverrides {
   readonly state: "active" | "removing";
   /** The idempotency key of the request that added the group. */
   readonly token: string;
+  /** For a shard in a shared group, that group's id. The shard's placement is a copy of the group's. */
+  readonly sharedGroup?: number;
+  /** For a shared group, its shards. It is removed with the last of them. */
+  readonly shards?: readonly SharedShard[];
+  /** For a shared group, an upper bound on the size of its manifest. */
+  readonly manifestBytes?: number;
+}
+
+/** The fields that belong to a shard itself, and not to the group that it is in. */
+type ShardIdentity = Pick<FleetGroup, "id" | "name" | "module" | "settings" | "token">;
+
+/** The record of a shard in a shared group. */
+export function placedIn(
+  { shards: _shards, manifestBytes: _bytes, ...group }: FleetGroup,
+  { id, name, module, settings, token }: ShardIdentity,
+): FleetGroup {
+  return { ...group, id, name, module, settings, token, sharedGroup: group.id };
+}
+
+/** Whether a group holds shards that have records of their own. */
+export function isSharedGroup({ settings }: Pick<FleetGroup, "settings">): boolean {
+  return settings.shared === true;
+}
+
+/** The id of the Raft group that replicates a shard or consensus group. */
+export function raftGroupOf({ id, sharedGroup }: FleetGroup): number {
+  return sharedGroup ?? id;
+}
+
+/** Whether an operator has chosen a group's leader. */
+export function isPinned({ preferred, spreadTo, members }: FleetGroup): boolean {
+  return preferred !== undefined && preferred !== spreadTo && members.includes(preferred);
 }
 
 /**
  * Whether the engine holds the group's state, so that a node can replicate it without the module.
  */
 export function isNativeGroup({ settings }: Pick<FleetGroup, "settings">): boolean {
-  return settings.kept !== undefined;
+  return settings.kept !== undefined || isSharedGroup({ settings });
 }
 
 /** Describes the keyspace or consensus group that a module belongs to, for messages. */

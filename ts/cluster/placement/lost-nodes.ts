@@ -48,7 +48,7 @@ export function recordRewind(state: FleetState, id: number, to: number, gap?: Ga
 
 /** The recorded recovery gaps of all groups. */
 export function gapsOf({ groups }: FleetState): Gaps {
-  return groups.values().flatMap(({ id, gaps }) => (gaps ? [[id, gaps] as const] : []));
+  return groups.raftGroups().flatMap(({ id, gaps }) => (gaps ? [[id, gaps] as const] : []));
 }
 
 function drop(state: FleetState, id: number): FleetState {
@@ -58,11 +58,11 @@ function drop(state: FleetState, id: number): FleetState {
   nodes.delete(id);
   const lost = new Map([...state.lost, [id, node.name] as const].slice(-DEPARTED_NODES));
   let next: FleetState = { ...state, nodes, lost };
-  for (const group of state.groups.values()) {
+  for (const group of state.groups.raftGroups()) {
     if (!isPartOf(group, id)) continue;
     next =
       group.state === "removing"
-        ? withoutReplica(next, group.name, id)
+        ? withoutReplica(next, group.id, id)
         : withGroup(next, without(group, id));
   }
   return next;

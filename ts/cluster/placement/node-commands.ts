@@ -177,8 +177,8 @@ function purgeNode(state: FleetState, node: FleetNode, { window, now }: PurgeNod
   const since = node.state === "leaving" ? node.since : now;
   let next = withNode(state, { ...node, state: "leaving", purged: true, since });
   // A purged node will never confirm the deletion of its replicas.
-  for (const group of state.groups.values()) {
-    if (group.state === "removing") next = withoutReplica(next, group.name, id);
+  for (const group of state.groups.raftGroups()) {
+    if (group.state === "removing") next = withoutReplica(next, group.id, id);
   }
   return dropIfUnreferenced(next, id);
 }
@@ -187,7 +187,7 @@ function purgeNode(state: FleetState, node: FleetNode, { window, now }: PurgeNod
 export function dropIfUnreferenced(state: FleetState, id: number): FleetState {
   const node = state.nodes.get(id);
   if (node?.state !== "leaving") return state;
-  for (const group of state.groups.values()) {
+  for (const group of state.groups.raftGroups()) {
     if (isPartOf(group, id)) return state;
   }
   const nodes = new Map(state.nodes);

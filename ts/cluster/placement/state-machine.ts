@@ -24,11 +24,12 @@ import {
   LAST_LEVEL_WITH_TRANSACTIONS,
   nodesBlocking,
 } from "./feature-level.ts";
-import type { FleetGroup } from "./group.ts";
+import { type FleetGroup, raftGroupOf } from "./group.ts";
 import { adoptOrphan, recordRewind } from "./lost-nodes.ts";
 import { applyNodeCommand, dropIfUnreferenced } from "./node-commands.ts";
 import { applyRestorePointCommand, withHeldGroups } from "./restore-points.ts";
 import { usesSafePlacement } from "./safety.ts";
+import { addSharedShard, withoutSharedShard } from "./sharing.ts";
 import {
   emptyFleet,
   FLEET_GROUP,
@@ -227,19 +228,26 @@ function foundCluster(state: FleetState, clusterId: string, founder: number): Ou
 
 function addGroup(state: FleetState, command: AddGroup): Outcome {
   const { name, replicas, module, settings, token } = command;
-  const existing = state.groups.get(name);
+  const named = state.groups.named(name);
+  const added = named.find((it) => it.token === token && it.state === "active");
+  if (added) return [{ ok: true, group: added.id, members: added.members }, state];
+  // The groups that a shard has left may take long to disappear, and must not keep it from moving on.
+  const isMove = named.some(({ id }) => id === command.replaces);
+  const existing = isMove ? undefined : state.groups.get(name);
   if (existing?.state === "removing") {
     return refuse(state, "CLEANUP_ONGOING", `group ${name} is still being removed`);
   }
-  if (existing) {
-    return existing.token === token
-      ? [{ ok: true, group: existing.id, members: existing.members }, state]
-      : refuse(state, "ALREADY_ADDED", `group ${name} exists already`);
-  }
+  if (existing) return refuse(state, "ALREADY_ADDED", `group ${name} exists already`);
   if (state.spentTokens.includes(token)) {
     return refuse(state, "NOT_FOUND", `group ${name} was added and removed by this request`);
   }
   if (!isCount(replicas)) return refuse(state, "INVALID_OPTION", INVALID_REPLICAS);
+  const notBound = `no active node that can be reached has bound the module ${module}`;
+  if (command.sharing !== undefined) {
+    const placed = addSharedShard(state, command);
+    if (placed === undefined) return refuse(state, "MODULE_NOT_BOUND", notBound);
+    return [{ ok: true, group: placed.shard.id, members: placed.shard.members }, placed.state];
+  }
   const id = state.nextGroup;
   const system = command.system === true;
   const target = firstTarget(state, {
@@ -250,10 +258,7 @@ function addGroup(state: FleetState, command: AddGroup): Outcome {
     settings,
     ...pickOverrides(command),
   });
-  if (target.members.length === 0) {
-    const message = `no active node that can be reached has bound the module ${module}`;
-    return refuse(state, "MODULE_NOT_BOUND", message);
-  }
+  if (target.members.length === 0) return refuse(state, "MODULE_NOT_BOUND", notBound);
   const group: FleetGroup = {
     id,
     name,
@@ -281,21 +286,36 @@ function renewGroup(state: FleetState, id: number): FleetState {
   const target = firstTarget(state, { ...former, id: next });
   if (target.members.length === 0) return state;
   const begun = { id: next, ...target, leaving: [], version: 1, confirmed: 0, created: false };
-  const groups = state.groups.without(former.name).with({ ...former, ...begun });
+  const groups = state.groups.without(former).with({ ...former, ...begun });
   const renewed = { ...state, groups, nextGroup: next + 1 };
   const holders = [...former.members, ...former.learners, ...former.leaving];
   return holders.reduce(dropIfUnreferenced, renewed);
 }
 
 function removeGroup(state: FleetState, { name, token }: RemoveGroup): Outcome {
-  const group = state.groups.get(name);
-  if (!group || (token !== undefined && group.token !== token)) {
+  const group =
+    token === undefined
+      ? state.groups.get(name)
+      : state.groups.named(name).find((it) => it.token === token);
+  if (!group) {
     // The matching `addGroup` may still be in flight. Spending its token makes it a no-op.
     const next = token === undefined ? state : spendToken(state, token);
     return refuse(next, "NOT_FOUND", `no group ${name}`);
   }
   if (group.state === "removing") return [{ ok: true, group: group.id }, state];
   if (group.system) return refuse(state, "NOT_FOUND", `group ${name} is not one to be removed`);
+  const next =
+    group.sharedGroup === undefined ? beginRemoval(state, group) : removeShard(state, group);
+  return [{ ok: true, group: group.id }, spendToken(next, group.token)];
+}
+
+function removeShard(state: FleetState, shard: FleetGroup): FleetState {
+  const next = withoutSharedShard(state, shard);
+  const group = groupById(next, raftGroupOf(shard)) as FleetGroup;
+  return group.shards?.length === 0 ? beginRemoval(next, group) : next;
+}
+
+function beginRemoval(state: FleetState, group: FleetGroup): FleetState {
   const holders = [...new Set([...group.members, ...group.learners, ...group.leaving])];
   // Purged nodes will never confirm the deletion.
   const gone = holders.filter((node) => state.nodes.get(node)?.purged === true);
@@ -304,9 +324,8 @@ function removeGroup(state: FleetState, { name, token }: RemoveGroup): Outcome {
   const left =
     members.length > 0
       ? withGroup(state, removing)
-      : { ...state, groups: state.groups.without(name) };
-  const next = gone.reduce(dropIfUnreferenced, left);
-  return [{ ok: true, group: group.id }, spendToken(next, group.token)];
+      : { ...state, groups: state.groups.without(group) };
+  return gone.reduce(dropIfUnreferenced, left);
 }
 
 function spendToken(state: FleetState, token: string): FleetState {
@@ -317,7 +336,7 @@ function spendToken(state: FleetState, token: string): FleetState {
 function confirmRemoved(state: FleetState, id: number, node: number): Outcome {
   const group = groupById(state, id);
   if (group?.state !== "removing" || !group.members.includes(node)) return [{ ok: true }, state];
-  return [{ ok: true }, dropIfUnreferenced(withoutReplica(state, group.name, node), node)];
+  return [{ ok: true }, dropIfUnreferenced(withoutReplica(state, id, node), node)];
 }
 
 /** Marks a target as reached. Stale confirmations are ignored. */
@@ -348,7 +367,8 @@ function keepMembers(state: FleetState, { group: id, version, members }: KeepMem
 }
 
 function preferLeader(state: FleetState, { name, node, spreads }: PreferLeader): Outcome {
-  const group = state.groups.get(name);
+  const named = state.groups.get(name);
+  const group = named && groupById(state, raftGroupOf(named));
   if (group?.state !== "active") return refuse(state, "NOT_FOUND", `there is no group ${name}`);
   const { members, learners, version, confirmed } = group;
   if (!members.includes(node)) {
@@ -376,8 +396,10 @@ function setGroupOptions(state: FleetState, command: SetGroupOptions): Outcome {
   const options = { ...(replicas !== undefined && { replicas }), ...pickOverrides(command) };
   let next = state;
   for (const id of groups) {
-    const group = groupById(next, id);
+    const group = groupById(next, groupById(next, id)?.sharedGroup ?? id);
     if (group?.state !== "active" || group.system) continue;
+    // A shard has to leave the others before it can have other options.
+    if (group.shards?.some((shard) => !groups.includes(shard.id))) continue;
     const changed = { ...group, ...options };
     // A group cannot switch between memory and disk.
     if (isInMemory(changed) === isInMemory(group)) next = withGroup(next, changed);

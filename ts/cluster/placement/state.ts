@@ -125,7 +125,7 @@ export function votersOf(fleet: FleetState, id: number): readonly number[] {
 
 /** The groups that must remove a node before it can leave. */
 export function groupsOfNode(state: FleetState, node: number): FleetGroup[] {
-  return state.groups.values().filter((group) => isPartOf(group, node));
+  return state.groups.all().filter((group) => isPartOf(group, node));
 }
 
 /**
@@ -164,6 +164,13 @@ export function hasModule({ modules }: FleetNode, module: string): boolean {
   return modulesOf.getOrInsertComputed(modules, () => new Set(modules)).has(module);
 }
 
+/** Whether a node has a group's module or, for a shared group, that of any of its shards. */
+export function hasCode(node: FleetNode, group: Pick<FleetGroup, "module" | "shards">): boolean {
+  return (
+    group.shards?.some(({ module }) => hasModule(node, module)) ?? hasModule(node, group.module)
+  );
+}
+
 /** Whether any node, reachable or not, has bound a module. */
 export function isBoundAnywhere({ nodes }: FleetState, module: string): boolean {
   return [...nodes.values()].some((node) => hasModule(node, module));
@@ -178,7 +185,7 @@ export function isDrainedWithoutSuccessor(state: FleetState, id: number, module:
 /** Whether a node is reachable and has the group's module, according to the fleet. */
 export function canLead(state: FleetState, group: FleetGroup, id: number): boolean {
   const node = state.nodes.get(id);
-  return node?.unreachableSince === null && hasModule(node, group.module);
+  return node?.unreachableSince === null && hasCode(node, group);
 }
 
 /**
@@ -224,11 +231,19 @@ export interface FleetImage extends Omit<FleetState, "groups"> {
   readonly groups: ReadonlyMap<string, FleetGroup>;
 }
 
+/** Groups by name. Readers use only the values, so a second group of a name gets any free key. */
+export function imageOfGroups(groups: readonly FleetGroup[]): FleetImage["groups"] {
+  const image = new Map<string, FleetGroup>();
+  for (const group of groups)
+    image.set(image.has(group.name) ? `RaftKV.${group.id}` : group.name, group);
+  return image;
+}
+
 /** Converts the state to and from its snapshot form. */
 export const fleetImage = {
   pack: ({ groups, ...rest }: FleetState): FleetImage => ({
     ...rest,
-    groups: new Map(groups.values().map((group) => [group.name, group])),
+    groups: imageOfGroups(groups.all()),
   }),
   unpack: (image: unknown): FleetState => {
     const { groups, ...rest } = image as FleetImage;
@@ -239,10 +254,10 @@ export const fleetImage = {
 };
 
 /** Records that a node has no replica of a removed group, and deletes the group after the last. */
-export function withoutReplica(state: FleetState, name: string, node: number): FleetState {
-  const group = state.groups.get(name);
+export function withoutReplica(state: FleetState, id: number, node: number): FleetState {
+  const group = groupById(state, id);
   if (group?.state !== "removing") return state;
   const members = group.members.filter((member) => member !== node);
   if (members.length > 0) return withGroup(state, { ...group, members });
-  return { ...state, groups: state.groups.without(name) };
+  return { ...state, groups: state.groups.without(group) };
 }

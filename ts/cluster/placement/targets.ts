@@ -15,6 +15,7 @@ import {
   FLEET_GROUP,
   type FleetNode,
   type FleetState,
+  hasCode,
   hasModule,
   isReachable,
 } from "./state.ts";
@@ -60,7 +61,7 @@ export function firstTarget(state: FleetState, group: PlacedGroup): Target {
   const { system, module } = group;
   const members = firstVoters(state, group);
   const creator = state.nodes.get(members[0] ?? 0);
-  if (creator === undefined || !hasModule(creator, module)) return { members: [], learners: [] };
+  if (creator === undefined || !hasCode(creator, group)) return { members: [], learners: [] };
   const followers = system ? eligibleNodes(state, module).map(({ id }) => id) : [];
   return { members, learners: followers.filter((id) => !members.includes(id)) };
 }
@@ -104,7 +105,7 @@ function drainedNodes(state: FleetState, group: FleetGroup): number[] {
 function mustRemainLearner(state: FleetState, system: FleetGroup, id: number): boolean {
   const node = state.nodes.get(id);
   if (node?.state !== "leaving" || node.purged) return false;
-  for (const group of state.groups.values()) {
+  for (const group of state.groups.raftGroups()) {
     if (group === system) continue;
     const holds = group.system
       ? system.id === FLEET_GROUP && (group.members.includes(id) || group.leaving.includes(id))
@@ -133,7 +134,7 @@ export function nextTargets(state: FleetState, limit: number): FleetGroup[] {
   const rest: FleetGroup[] = [];
   const degraded: FleetGroup[] = [];
   const repairsFirst = usesSafePlacement(state);
-  for (const group of state.groups.values()) {
+  for (const group of state.groups.raftGroups()) {
     const isDegraded = repairsFirst && !group.members.every((id) => isReachable(state, id));
     if (isUrgent(state, group)) urgent.push(group);
     else (isDegraded ? degraded : rest).push(group);

@@ -13,12 +13,12 @@ import { FAULT_TOLERANT_VOTERS } from "../../base/limits.ts";
 import { type FleetGroup, isNativeGroup } from "./group.ts";
 import { placeGroup, systemVoters } from "./placement.ts";
 import { eligibleVoters, isOnProbation, lacksDiskFor, usesSafePlacement } from "./safety.ts";
-import { FLEET_GROUP, type FleetNode, type FleetState, hasModule, isReachable } from "./state.ts";
+import { FLEET_GROUP, type FleetNode, type FleetState, hasCode, isReachable } from "./state.ts";
 
 /** The fields of a group that placement depends on. */
 export type PlacedGroup = Pick<
   FleetGroup,
-  "id" | "replicas" | "system" | "module" | "settings" | "durability"
+  "id" | "replicas" | "system" | "module" | "settings" | "durability" | "shards"
 >;
 
 /** The voters of a new group, the preferred leader first. */
@@ -84,12 +84,12 @@ function newCandidates(state: FleetState, group: PlacedGroup): FleetNode[] {
 /** A member remains a candidate while it is unreachable or has not bound the code yet. */
 function candidatesFor(state: FleetState, group: FleetGroup): FleetNode[] {
   const eligible = newCandidates(state, group);
-  const hasCode = (node: FleetNode | undefined) =>
-    node !== undefined && hasModule(node, group.module);
+  const couldLead = (node: FleetNode | undefined) => node !== undefined && hasCode(node, group);
   // A diskless voter stays for as long as no node with a disk could lead in its place.
   const members = group.members.filter(
     (id) =>
-      !lacksDiskFor(state, group, id) || (hasCode(state.nodes.get(id)) && !eligible.some(hasCode)),
+      !lacksDiskFor(state, group, id) ||
+      (couldLead(state.nodes.get(id)) && !eligible.some(couldLead)),
   );
   return withMembers(state, eligible, members);
 }
@@ -106,7 +106,7 @@ function balancedVoters(
   const count = group.system
     ? systemVoters(Math.max(established.length, Math.min(candidates.length, FAULT_TOLERANT_VOTERS)))
     : group.replicas;
-  const canLead = (node: FleetNode) => isReachable(state, node.id) && hasModule(node, group.module);
+  const canLead = (node: FleetNode) => isReachable(state, node.id) && hasCode(node, group);
   if (isNativeGroup(group) && !established.some(canLead)) {
     const able = reserves.map((tier) => tier.filter(canLead));
     const [leader] = placeInTiers(group, 1, able);
@@ -126,10 +126,7 @@ function placeInTiers(
   for (const tier of tiers) {
     if (chosen.length === count) break;
     const nodes = tier.filter(({ id }) => !chosen.includes(id));
-    const parts = partition(
-      nodes,
-      (node) => !isNativeGroup(group) || hasModule(node, group.module),
-    );
+    const parts = partition(nodes, (node) => !isNativeGroup(group) || hasCode(node, group));
     for (const part of parts) {
       chosen.push(...placeGroup(group.id, count - chosen.length, part, placed));
     }

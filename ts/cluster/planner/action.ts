@@ -1,6 +1,7 @@
 /** What the rules ask the planner to do. */
 
 import type { DirectoryShard, KeyspaceEntry } from "../directory/state.ts";
+import type { Sharing } from "../placement/commands.ts";
 import type { Member } from "./cluster-load.ts";
 
 /** A shard as the directory lists it. */
@@ -17,7 +18,12 @@ export type Action = {
   /** The time since the shard's last transfer that it needs, if not the configured cooldown. */
   readonly cooldownMs?: number;
 } & (
-  | { readonly kind: "split" | "convert" }
+  | { readonly kind: "convert" }
+  /** By default the new half stays in a shared group. */
+  | { readonly kind: "split"; readonly sharing?: Sharing }
+  /** Copies the shard into another group. */
+  | { readonly kind: "relocate"; readonly sharing: Sharing }
   | { readonly kind: "merge"; readonly into: ListedShard }
+  /** Moves the leader of the shard's group. */
   | { readonly kind: "move"; readonly to: Member }
 );

@@ -2,7 +2,7 @@
 
 import { isAutomatic } from "../../base/policy.ts";
 import type { DirectoryShard, DirectoryState, KeyspaceEntry } from "../directory/state.ts";
-import type { FleetGroup } from "../placement/group.ts";
+import { type FleetGroup, raftGroupOf } from "../placement/group.ts";
 import { type FleetState, groupById } from "../placement/state.ts";
 import type { MemberLoad, ShardLoad } from "./load-reporter.ts";
 import { ableLeaders, isMovable } from "./spread-leaders.ts";
@@ -44,12 +44,14 @@ export interface Member {
 export interface Shard extends Omit<ShardLoad, "group"> {
   readonly keyspace: KeyspaceEntry;
   readonly entry: DirectoryShard;
+  /** Its Raft group. */
+  readonly group: FleetGroup;
   readonly leader: number;
   /** Whether it has had this leader and range throughout the window, and no transfer is running. */
   readonly isSettled: boolean;
   /** Whether an operator has chosen its leader, or its members are changing. */
   readonly isPinned: boolean;
-  /** The members that it could move to. */
+  /** The members that it could move to. A shard that has to be copied for that is not limited to its voters. */
   readonly transferees: readonly Member[];
   /** The lowest `memory` among its voters that have reported, and whether all have. */
   readonly memory: number;
@@ -88,17 +90,20 @@ export function clusterLoad(
   for (const keyspace of automaticKeyspaces(directory)) {
     let able: ReadonlySet<number> | undefined;
     for (const entry of keyspace.shards) {
-      const [history, group] = [histories.get(entry.group), groupById(fleet, entry.group)];
+      const [history, record] = [histories.get(entry.group), groupById(fleet, entry.group)];
+      const group = record && groupById(fleet, raftGroupOf(record));
       const loads = history?.loads.filter((it) => it.start === entry.start && it.end === entry.end);
       const last = loads?.at(-1);
-      if (!history || !group || !loads || !last || last !== history.loads.at(-1)) continue;
-      able ??= ableLeaders(fleet, group.module);
+      if (!history || !record || !group || !loads || !last || last !== history.loads.at(-1))
+        continue;
+      able ??= ableLeaders(fleet, record.module);
       const { leader } = history;
       const voters = group.members.map((id) => latest.get(id)).filter((it) => it !== undefined);
       // Spreading `last` is several times slower, which shows in an idle cluster of many shards.
       shards.push({
         keyspace,
         entry,
+        group,
         leader,
         start: last.start,
         end: last.end,
@@ -119,6 +124,16 @@ export function clusterLoad(
     }
   }
   return { members, shards };
+}
+
+/** These shards by the id of their Raft group. */
+export function shardsByGroup(shards: readonly Shard[]): Map<number, Shard[]> {
+  return Map.groupBy(shards, ({ group }) => group.id);
+}
+
+/** Whether a shard has to be copied to get a leader of its own. */
+export function sharesGroup({ group }: Pick<Shard, "group">): boolean {
+  return (group.shards?.length ?? 0) > 1;
 }
 
 /** The keyspaces with the automatic policy. */
@@ -163,8 +178,7 @@ function transfereesOf(
   able: ReadonlySet<number>,
   members: ClusterLoad["members"],
 ): Member[] {
-  return group.members
-    .slice(1)
+  return (sharesGroup({ group }) ? [...members.keys()] : group.members.slice(1))
     .filter((id) => id !== leader && able.has(id))
     .flatMap((id) => members.get(id) ?? [])
     .filter(({ isUnfit }) => !isUnfit);

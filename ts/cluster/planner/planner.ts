@@ -1,4 +1,4 @@
-/** Decides splits, merges, migrations and leaders while this node leads the directory. */
+/** Decides splits, merges, migrations, groups and leaders while this node leads the directory. */
 
 import { runningTransfers } from "../directory/start-transfers.ts";
 import { type Decision, type KeyspaceEntry, shardName } from "../directory/state.ts";
@@ -17,7 +17,8 @@ import {
   type Shard,
   WINDOW_ROUNDS,
 } from "./cluster-load.ts";
-import { gathering } from "./gather-leaders.ts";
+import { departures, MODULE_GRACE_MS, unservedShards } from "./departures.ts";
+import { arrivals, overflows, withinGroupLimits } from "./group-sizes.ts";
 import { HOLD_INTERVALS, Holds } from "./holds.ts";
 import { idSplits } from "./id-lookups.ts";
 import type { MemberLoad } from "./load-reporter.ts";
@@ -40,13 +41,15 @@ const MOVES_MAX = 32;
 /** Decisions that a keyspace retains. */
 const DECISIONS_MAX = 6;
 
-type Timer = "plan" | "spread" | "measure";
+type Timer = "plan" | "modules" | "spread" | "measure";
 
 /** Dependencies of `Planner`. */
 export interface PlannerPorts
   extends Conditions,
     Pick<WorkflowPorts, "node" | "schedule" | "directory" | "command"> {
   fleet(): FleetState;
+  /** Whether the feature level lets shards share groups. */
+  isSharing(): boolean;
   /** Sends `LOAD_CALL` to a member. Rejects if that is unreachable or slow. */
   poll(node: number, keyspaces: readonly string[]): Promise<MemberLoad>;
   preferLeader(command: PreferLeader): Promise<unknown>;
@@ -65,8 +68,8 @@ export interface PlannerOptions {
  *
  * | Input | Rules |
  * |---|---|
- * | The directory and its statistics | Migrations, `minShards` and the thresholds of explicit policies |
- * | The fleet | Spreading the leaders of explicit policies |
+ * | The directory and its statistics | Migrations, changed options, `minShards` and the thresholds of explicit policies |
+ * | The fleet | Spreading the leaders of explicit policies, and moving shards to members with their modules |
  * | Polls of the members' load | The automatic policy |
  *
  * The log holds only the resulting commands, so rules can change with every release. The planner's
@@ -88,6 +91,10 @@ export class Planner {
   private quietFrom = 0;
   /** The fleet's state at the last look, and for how long it has been unchanged. */
   private stable: { readonly fleet: FleetState; ms: number } | undefined;
+  /** Whether a look for shards that their groups cannot serve is scheduled. */
+  private isCheckDue = false;
+  /** For each of those shards, the number of looks that have found it. */
+  private unserved = new Map<number, number>();
   /** Whether a pass over the directory is sending commands, or pausing after useless ones. */
   private isPlanning = false;
   private isRunning = false;
@@ -106,6 +113,26 @@ export class Planner {
     const interval = Math.max(this.options.statsCollectionInterval, INTERVAL_MS_MIN);
     this.repeat("measure", interval, () => this.measure());
     this.repeat("spread", INTERVAL_MS_MIN, () => this.spread());
+    this.fleetChanged();
+    this.wake();
+  }
+
+  /** Call whenever the fleet's state has changed. */
+  fleetChanged(): void {
+    if (this.isCheckDue) return;
+    this.isCheckDue = true;
+    this.after("modules", PLAN_AGAIN_MS, async () => this.checkModules());
+  }
+
+  /** Repeats while there are such shards, which ends when they have moved. */
+  private checkModules(): void {
+    const before = this.unserved;
+    this.isCheckDue = false;
+    this.unserved = new Map(
+      unservedShards(this.ports.fleet()).map((id) => [id, (before.get(id) ?? 0) + 1]),
+    );
+    if (this.unserved.size === 0) return;
+    this.fleetChanged();
     this.wake();
   }
 
@@ -144,8 +171,16 @@ export class Planner {
     const { ports, options } = this;
     if (!this.isRunning) return;
     const state = ports.directory();
+    const isLate = ([, looks]: [number, number]) => looks * PLAN_AGAIN_MS >= MODULE_GRACE_MS;
+    const unserved = new Set(
+      this.unserved
+        .entries()
+        .filter(isLate)
+        .map(([id]) => id),
+    );
     const due = [
       ...migrations(state),
+      ...departures(state, ports.fleet(), unserved),
       ...minShardsSplits(state, ports),
       ...thresholdSplits(state),
       ...thresholdMerges(state),
@@ -154,7 +189,8 @@ export class Planner {
     this.isPlanning = actions.length > 0;
     if (this.isPlanning) {
       this.timers.get("plan")?.();
-      await this.execute(actions);
+      const started = await this.execute(actions);
+      await this.record(started.filter(({ kind }) => kind === "relocate")).catch(() => undefined);
       if (this.isRunning && ports.directory().nextTransfer > state.nextTransfer) return this.plan();
     }
     const interval = options.workflowExecutionInterval;
@@ -221,11 +257,13 @@ export class Planner {
     }
     const hasRelapsed = ({ entry: { name } }: Shard) =>
       moveHolds.hasRelapsed(name) || splitHolds.hasRelapsed(name);
-    const large = this.admit([...idSplits(load), ...sizeSplits(load)]);
+    const large = this.admit(withinGroupLimits([...idSplits(load), ...sizeSplits(load)], load));
     if (large.length > 0) return large;
+    const overflowing = this.admit(overflows(load));
+    if (overflowing.length > 0) return overflowing;
     const relieving = this.admit(relief(load, wasMoved));
     for (const { kind, shard } of relieving) {
-      (kind === "move" ? moveHolds : splitHolds).add(shard.entry.name, intervals);
+      (kind === "split" ? splitHolds : moveHolds).add(shard.entry.name, intervals);
       // Only a merge of the upper half undoes a split, whatever becomes of the lower half.
       const upperHalf = shardName(
         shard.keyspace.name,
@@ -235,7 +273,8 @@ export class Planner {
     }
     if (relieving.length > 0) return relieving;
     const merging = this.admit(merges(load, wasChanged, hasRelapsed));
-    return merging.length > 0 ? merging : this.admit(gathering(load, wasChanged, hasRelapsed));
+    if (merging.length > 0 || !this.ports.isSharing()) return merging;
+    return this.admit(arrivals(load, this.ports.fleet(), wasChanged, hasRelapsed));
   }
 
   private admit(actions: readonly Action[]): Action[] {
@@ -250,13 +289,17 @@ export class Planner {
 
   private async send(action: Action): Promise<boolean> {
     const { ports } = this;
-    const { name } = action.shard.entry;
+    const { name, group } = action.shard.entry;
     if (action.kind === "move") {
       await ports.preferLeader({ type: "preferLeader", name, node: action.to.id, spreads: true });
       return true;
     }
     const lease = { node: ports.node, now: ports.now(), lockPeriod: 0 };
-    return (await ports.command({ type: action.kind, shard: name, ...lease })).ok;
+    const common = { shard: name, ...lease };
+    if (action.kind === "relocate")
+      return (await ports.command({ type: "move", group, sharing: action.sharing, ...common })).ok;
+    const sharing = action.kind === "split" && ports.isSharing() ? action.sharing : undefined;
+    return (await ports.command({ type: action.kind, ...common, ...(sharing && { sharing }) })).ok;
   }
 
   /** Keeps the reasons in the directory, where every member's status finds them. */
@@ -266,7 +309,8 @@ export class Planner {
     for (const action of actions) {
       if (action.kind === "convert") continue;
       const { keyspace } = action.shard;
-      const decision = { at: ports.now(), kind: action.kind, text: describe(action) };
+      const kind = action.kind === "relocate" ? "move" : action.kind;
+      const decision = { at: ports.now(), kind, text: describe(action) };
       made.set(keyspace, [...(made.get(keyspace) ?? []), decision]);
       ports.decided(keyspace.name, decision);
     }
@@ -284,5 +328,6 @@ function describe(action: Action): string {
     return `merged ${name} into ${action.into.entry.name}: ${action.reason}`;
   if (action.kind === "move")
     return `moved the leader of ${name} to ${action.to.name}: ${action.reason}`;
+  if (action.kind === "relocate") return `moved ${name} to another group: ${action.reason}`;
   return `split ${name}: ${action.reason}`;
 }

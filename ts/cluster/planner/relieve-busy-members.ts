@@ -1,4 +1,4 @@
-/** When leaders leave a busy member, and when a shard splits so that half of it can. */
+/** When leaders or shards leave a busy member, and when a shard splits so that half of it can. */
 
 import type { Action } from "./action.ts";
 import {
@@ -9,8 +9,11 @@ import {
   type Member,
   percent,
   type Shard,
+  shardsByGroup,
+  sharesGroup,
   slowdown,
 } from "./cluster-load.ts";
+import { SMALL_SHARD_BYTES } from "./group-sizes.ts";
 import type { IsHeld } from "./holds.ts";
 import { MERGE_CPU } from "./merge-thresholds.ts";
 import { gainsFromSplit, obstacleToLoadSplit } from "./split-thresholds.ts";
@@ -46,7 +49,10 @@ function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsH
   const fits = (cpu: number) => cpu <= gap * GAP_SHARE_MAX;
   const moving: Shard[] = [];
   let moved = 0;
-  for (const shard of shards) {
+  // A shard that shares its group has to be copied, so much load in few bytes comes first.
+  const worth = (shard: Shard) =>
+    shard.cpu / (1 + (sharesGroup(shard) ? shard.bytes / SMALL_SHARD_BYTES : 0));
+  for (const shard of shards.toSorted((a, b) => worth(b) - worth(a))) {
     const evensOut = 2 * moved + shard.cpu <= gap;
     if (shard.cpu === 0 || isHeld(shard) || !evensOut || !fits(moved + shard.cpu)) continue;
     moving.push(shard);
@@ -58,12 +64,21 @@ function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsH
     from.thread === "engine thread" && to.busy > from.busy * ENGINE_SPLIT_SHARE_MAX;
   if (large !== undefined && moved < gap / 4 && !isLoadReplicated) {
     const reason = `${why}; the shard took ${percent(large.cpu)} of a thread`;
-    return [{ kind: "split", shard: large, reason }];
+    return [{ kind: "split", shard: large, sharing: { apart: true }, reason }];
   }
   // If all the load leaves, idle shards follow it, so that the leaders stay together.
   const idle = shards.filter((shard) => shard.cpu === 0 && !isHeld(shard));
   if (moved > 0 && moving.length + idle.length === shards.length) moving.push(...idle);
-  return moving.map((shard) => ({ kind: "move", shard, to, reason: why }));
+  return [...shardsByGroup(moving).values()].flatMap((together) => movesOf(together, to, why));
+}
+
+/** Moves a group's leader if all its shards leave, and otherwise copies those that have load. */
+function movesOf(together: readonly Shard[], to: Member, reason: string): Action[] {
+  const { group } = together[0] as Shard;
+  if (together.length >= (group.shards?.length ?? 1) && group.members.includes(to.id))
+    return together.map((shard) => ({ kind: "move", shard, to, reason }));
+  const busy = together.filter(({ cpu }) => cpu > 0);
+  return busy.map((shard) => ({ kind: "relocate", shard, sharing: { leader: to.id }, reason }));
 }
 
 /** The shards that take a notable part of a member that has been busy throughout, busiest first. */

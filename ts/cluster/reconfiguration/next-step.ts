@@ -1,9 +1,16 @@
 /** Plans the membership changes that take a group to the fleet's target. */
 
 import type { GroupStatus, MemberAddress } from "../../replica/addon/engine.ts";
-import { type FleetGroup, isNativeGroup, isPartOf } from "../placement/group.ts";
+import { type FleetGroup, isNativeGroup, isPartOf, type SharedShard } from "../placement/group.ts";
 import { mustVacate, usesSafePlacement } from "../placement/safety.ts";
-import { canLead, FLEET_GROUP, type FleetState, groupsOfNode } from "../placement/state.ts";
+import {
+  canLead,
+  eligibleNodes,
+  FLEET_GROUP,
+  type FleetState,
+  groupsOfNode,
+  hasModule,
+} from "../placement/state.ts";
 import { nextTarget, nextVoters, sameNodes, wantedTarget } from "../placement/targets.ts";
 
 /** The next action of a group's leader. */
@@ -110,13 +117,26 @@ export function nextStep(input: StepInput): MembershipStep {
   if (!group.members.includes(node) && !status.changing) {
     // A departing leader transfers first, so that the group pauses once instead of twice.
     const transferee = diff.pickTransferee(group.members);
-    if (transferee !== undefined) return { type: "transfer", to: transferee };
+    // The engine keeps a shared group with the only member that has one of its modules.
+    const abandons = transferee !== undefined && isLeavingWithModule(input, transferee);
+    if (transferee !== undefined)
+      return { type: "transfer", to: transferee, ...(abandons && { abandons }) };
     // A leader without the module serves no requests, so any voter can succeed it.
     const hasSuccessor = !status.bound || group.members.some((one) => canLead(fleet, group, one));
     if (!hasSuccessor) return withoutSuccessor(diff);
   }
   return (
     addMissingLearner(diff) ?? waitForDirectoryDemotion(diff) ?? changeVoters(diff) ?? finish(diff)
+  );
+}
+
+/** Whether this node leaves the cluster, and no node that stays has a module that the transferee lacks. */
+function isLeavingWithModule({ node, fleet, group }: StepInput, transferee: number): boolean {
+  const isOrphaned = ({ module }: SharedShard) => eligibleNodes(fleet, module).length === 0;
+  const shards = group.shards?.filter(isOrphaned) ?? [];
+  return (
+    fleet.nodes.get(node)?.state === "leaving" &&
+    !servesAsMuch(fleet, { ...group, shards }, transferee, node)
   );
 }
 
@@ -293,6 +313,20 @@ function finish(diff: MembershipDiff): MembershipStep {
   return { type: "wait", why: `node ${better.join(" or ")}, which should lead, ${why}` };
 }
 
+/** Whether a node has every module of a shared group's shards that the leader has. */
+function servesAsMuch(
+  fleet: FleetState,
+  { shards = [] }: FleetGroup,
+  node: number,
+  leader: number,
+): boolean {
+  const has = (id: number, module: string) => {
+    const found = fleet.nodes.get(id);
+    return found !== undefined && hasModule(found, module);
+  };
+  return shards.every(({ module }) => has(node, module) || !has(leader, module));
+}
+
 /**
  * The members that should lead instead of this node: those that have agreed to relieve it, or else
  * the preferred leader.
@@ -301,7 +335,11 @@ export function betterLeaders(
   input: Pick<StepInput, "node" | "fleet" | "group" | "isCut" | "relieves">,
 ): number[] {
   const { node, fleet, group, isCut, relieves } = input;
-  const isAble = (one: number) => one !== node && canLead(fleet, group, one) && !isCut(one);
+  const isAble = (one: number) =>
+    one !== node &&
+    canLead(fleet, group, one) &&
+    !isCut(one) &&
+    servesAsMuch(fleet, group, one, node);
   const relieving = group.members.filter((one) => isAble(one) && relieves(one, node));
   if (relieving.length > 0) return relieving;
   const [first] = group.members;

@@ -128,7 +128,7 @@ export class MembershipReconciler {
     const { groups, nodes } = this.ports.fleet();
     // A node change can affect the best leader of any group.
     if (changed === undefined || nodes !== this.nodes) {
-      for (const group of groups.values()) this.enqueueIfDue(group);
+      for (const group of groups.raftGroups()) this.enqueueIfDue(group);
     } else {
       for (const { after } of changed) if (after !== undefined) this.enqueueIfDue(after);
     }
@@ -162,7 +162,7 @@ export class MembershipReconciler {
   }
 
   private isDue(group: FleetGroup): boolean {
-    if (this.stopped || group.state !== "active") return false;
+    if (this.stopped || group.state !== "active" || group.sharedGroup !== undefined) return false;
     return this.ports.leads(group.id) && this.converged.get(group.id) !== this.fingerprint(group);
   }
 

@@ -108,7 +108,14 @@ export class GroupRecovery {
     await core.fleetCommand({ type: "dropLostNodes", nodes: [...lost] });
     await this.adoptOrphans(lost, groups.flat());
     const concerned = [...(fleet === undefined ? [] : [fleet]), ...groups.flat()];
-    return { droppedNodes: names, groups: concerned };
+    return { droppedNodes: names, groups: concerned.flatMap((it) => this.perShard(it)) };
+  }
+
+  /** Operators know a shared group's shards, and restore those. */
+  private perShard(result: RecoveredGroup): RecoveredGroup[] {
+    const { groups } = this.core.fleet;
+    const shards = groups.get(result.group)?.shards?.flatMap(({ id }) => groups.byId(id) ?? []);
+    return shards?.map(({ name }) => ({ ...result, group: name })) ?? [result];
   }
 
   /**
@@ -134,7 +141,7 @@ export class GroupRecovery {
     const isMeant = ({ id, state, system }: FleetGroup) =>
       state === "active" && system === ofSystem && id !== FLEET_GROUP;
     const affected = () =>
-      this.core.fleet.groups.values().flatMap((it) => (isMeant(it) ? [it.id] : []));
+      this.core.fleet.groups.raftGroups().flatMap((it) => (isMeant(it) ? [it.id] : []));
     return this.recoverAll(lost, affected, async () => {
       const survey = await this.survey(this.survivors(lost), ofSystem ? affected() : undefined);
       // Catch up, so that a member that has just joined is not mistaken for a removed node.
@@ -149,7 +156,7 @@ export class GroupRecovery {
     recovered: RecoveredGroup[],
   ): Promise<void> {
     const { groups } = this.core.fleet;
-    const ids = groups.values().flatMap((group) => (isLost(group) ? [group.id] : []));
+    const ids = groups.raftGroups().flatMap((group) => (isLost(group) ? [group.id] : []));
     if (ids.length === 0) return;
     for (const [group, holdings] of (await this.survey(this.survivors(lost), ids)).byGroup) {
       // The recovered replica may not have reopened yet.

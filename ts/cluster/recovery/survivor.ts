@@ -76,7 +76,7 @@ export class Survivor {
   }
 
   private async reportReplicas(wanted: readonly number[] | undefined): Promise<ReplicaReports> {
-    const groups = new Set([...this.groups.storedGroups(), ...this.groups.openingGroups()]);
+    const groups = new Set([...this.groups.storedRaftGroups(), ...this.groups.openingGroups()]);
     if (this.cluster.hasFleet) groups.add(FLEET_GROUP);
     const asked = [...groups].filter((id) => wanted?.includes(id) ?? true);
     return Promise.all(asked.map(async (id) => [id, await this.reportReplica(id)] as const));
@@ -90,7 +90,10 @@ export class Survivor {
       const established = await isEstablished(replica, core.settings.electionTimeout);
       const { term, lastTerm, lastIndex, voterSets, bound } = status;
       const members = status.members.map(({ node }) => node);
-      const applied = core.engine.shardInfo(id)?.applied;
+      const indexes = this.groups
+        .shardsIn(id)
+        .flatMap((it) => core.engine.shardInfo(it)?.applied ?? []);
+      const applied = indexes.length === 0 ? undefined : Math.max(...indexes);
       return { term, lastTerm, lastIndex, applied, voterSets, members, bound, established };
     } catch {
       return null;

@@ -3,7 +3,7 @@
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { Backoff } from "../../base/flow/backoff.ts";
 import { GROUP_WAIT_MS_MAX } from "../../base/limits.ts";
-import { isTransfer, type Workflow } from "../directory/workflow.ts";
+import { isMove, isTransfer, type Workflow } from "../directory/workflow.ts";
 import { TransferCapacity } from "./capacity.ts";
 import { TransferPauses } from "./pauses.ts";
 import { type Cancel, stoppable, type WorkflowPorts } from "./ports.ts";
@@ -41,7 +41,7 @@ interface Task {
   cancelTimer: Cancel;
 }
 
-/** How long a merged shard's group is kept for its watchers. */
+/** How long a merged or moved shard is kept for its watchers. */
 const WATCH_GRACE_MS = 2_000;
 
 const NOTHING_TO_CANCEL: Cancel = () => undefined;
@@ -189,7 +189,11 @@ export class WorkflowExecutor {
   /** Executes and commits the current step. Returns the updated workflow, or `null` at the end. */
   private async step(workflow: Workflow, task: Task): Promise<Workflow | null> {
     const { id, step } = workflow;
-    if (workflow.kind === "merge" && step === "removeGroup" && !task.hadWatchGrace) {
+    if (
+      (workflow.kind === "merge" || isMove(workflow)) &&
+      step === "removeGroup" &&
+      !task.hadWatchGrace
+    ) {
       task.hadWatchGrace = true;
       this.resumeAfter(id, task, WATCH_GRACE_MS);
       throw new WorkflowSuspended();

@@ -19,6 +19,8 @@ export interface CreateGroup extends GroupReference {
   readonly role: "first" | "receiver";
   /** Whether the shard is not stored on disk. */
   readonly inMemory: boolean;
+  /** The transfer that the shard receives. */
+  readonly transfer?: TransferWorkflow;
 }
 
 /** Stops a timer that has not fired yet. */

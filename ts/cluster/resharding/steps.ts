@@ -94,7 +94,13 @@ export class WorkflowSteps {
     const keyspace = this.keyspaceOf(workflow);
     const role = workflow.kind === "register" ? "first" : "receiver";
     const inMemory = workflow.inMemory === true;
-    const request = { ...workflow.receiver, keyspace, role, inMemory } as const;
+    const request = {
+      ...workflow.receiver,
+      keyspace,
+      role,
+      inMemory,
+      ...(workflow.kind !== "register" && { transfer: workflow }),
+    } as const;
     const reply = await this.ports.createGroup(request);
     if (reply.ok) return reply.group;
     // Transient failures: the name is still being released, or no node has bound the module yet.

@@ -603,7 +603,7 @@ export class RaftFleetFunctions {
     const failed = (error: unknown) => this.hookFailed(name, error);
     this.lifecycle.bindModule(groupModule(name), (core) => ({ id: group, settings }) => {
       if (settings.kept === undefined) return new HookedMachine(module, hook, failed);
-      const place = createNodeContext(core, name);
+      const place = createNodeContext(core, { id: group, name });
       return new NativeGroup({ name, group, module, hook, place, hookFailed: failed });
     });
     const core = this.lifecycle.memberCore();

@@ -7,7 +7,12 @@ import { callError } from "../../calls/call.ts";
 import { isEstablished } from "../../calls/read/reads.ts";
 import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { DIRECTORY_NAME, type DirectoryState } from "../../cluster/directory/state.ts";
-import { FLEET_GROUP, type FleetImage, type FleetState } from "../../cluster/placement/state.ts";
+import {
+  FLEET_GROUP,
+  type FleetImage,
+  type FleetState,
+  imageOfGroups,
+} from "../../cluster/placement/state.ts";
 import { checkKeyspaceName } from "../../config/options/checks.ts";
 import type { StateVersion } from "../../replica/host/known-state.ts";
 import type { Core } from "../core/core.ts";
@@ -187,7 +192,7 @@ function fleetForClients(fleet: FleetState): FleetImage {
   return {
     clusterId,
     nodes,
-    groups: new Map(shards.map((group) => [group.name, group])),
+    groups: imageOfGroups(shards),
     nextGroup,
     spentTokens: [],
     departed: new Map(),

@@ -131,7 +131,7 @@ export class ClusterController {
     this.orphans = new OrphanCleaner({
       ...common,
       engine: core.engine,
-      stored: () => core.groups.storedGroups(),
+      stored: () => core.groups.storedRaftGroups(),
       orphanAdded: (group) => this.membership.leaderChanged(group),
     });
   }

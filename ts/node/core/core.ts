@@ -91,6 +91,7 @@ import type { StateVersion } from "../../replica/host/known-state.ts";
 import { type Replica, resultValue } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import type { SessionId } from "../../replica/machine/native-machine.ts";
+import { SharedGroupMachine } from "../../replica/machine/shared-group-machine.ts";
 import { ownCallCounts } from "./call-counts.ts";
 import { registerCancellationRpc } from "./cancellation-rpc.ts";
 import { ClusterController } from "./cluster-controller.ts";
@@ -175,6 +176,8 @@ export class Core implements NodeContext, HostListener {
   keyspaces: KeyspacesPort | undefined;
   /** Set if this process has no replicas of the fleet and the directory, or is losing them. */
   feed: MetadataFeed | undefined;
+  /** Set by `KeyspaceService`. */
+  onFleetChange: (() => void) | undefined;
   /** Called when the state of the fleet or the directory changes. */
   onMetadataChange: (() => void) | undefined;
   /** The fatal storage error, if any. The node writes nothing afterwards. */
@@ -241,6 +244,7 @@ export class Core implements NodeContext, HostListener {
       },
       attached: (replica) => this.keyspaces?.attached(replica),
       detached: (group) => this.client.replicaRemoved(group),
+      withdrawStandIn: (shard) => this.keyspaces?.withdrawStandIn(shard),
       warn: (message, cause) => this.warn(message, cause),
     });
     this.localFleet = new LocalFleet(engine, this.host, this.groups);
@@ -428,6 +432,7 @@ export class Core implements NodeContext, HostListener {
     if (!this.cluster.isJoined) return;
     this.features.fleetChanged();
     this.controller.fleetChanged(this.localFleet.follow());
+    this.onFleetChange?.();
     this.onMetadataChange?.();
     // The same batch of events may have changed the directory, whose routes the lookups need first.
     if (this.lookups.waiting > 0) this.keyspaces?.directoryChanged();
@@ -580,6 +585,14 @@ export class Core implements NodeContext, HostListener {
     else this.groups.memberRemoved(group);
   }
 
+  shardAdded(group: number, shard: number, descriptor: Uint8Array): void {
+    this.groups.shardAdded(group, shard, descriptor);
+  }
+
+  shardRemoved(shard: number): void {
+    this.groups.shardRemoved(shard);
+  }
+
   groupStopped(group: number): void {
     void this.cluster.restartReplica(group);
   }
@@ -630,6 +643,8 @@ export class Core implements NodeContext, HostListener {
     }
     this.keyspaces?.leaderChanged(replica);
     this.controller.leaderChanged(replica.group);
+    // Applications hear of a shared group's leader through its shards.
+    if (machine instanceof SharedGroupMachine) return;
     const node = replica.leader === 0 ? null : this.nameOf(replica.leader);
     this.events.emit("leaderChange", { group: replica.name, node });
   }
@@ -647,6 +662,7 @@ export class Core implements NodeContext, HostListener {
   }
 
   unboundElected(group: number): void {
+    this.groups.elected(group);
     this.controller.leaderChanged(group);
   }
 

@@ -31,6 +31,8 @@ export interface KeyspacesPort {
   renew(keyspace: string, token: string): Promise<boolean>;
   /** Called after a replica is attached and before it opens. */
   attached(replica: Replica): void;
+  /** See `UnboundSenders.withdraw`. */
+  withdrawStandIn(shard: number): Promise<void> | undefined;
   /** Called when a replica's leader changes. */
   leaderChanged(replica: Replica): void;
   readonly metrics: KeyspaceMetricsPort;

@@ -63,7 +63,7 @@ import { hostedLabels, OpenHandler } from "./open-handler.ts";
 import type { StoredOptions } from "./open-request.ts";
 import { PolicyAdoption } from "./policy-adoption.ts";
 import { ShardOptions } from "./shard-options.ts";
-import { waitForMinShards, waitUntilOnDisk, waitUntilServing } from "./shard-waits.ts";
+import { waitForMinShards, waitUntilDurable, waitUntilServing } from "./shard-waits.ts";
 import { ThresholdChecks } from "./threshold-checks.ts";
 
 /** Poll interval until a keyspace appears in the local directory. */
@@ -135,6 +135,7 @@ export class KeyspaceService extends KeyspaceAccess {
       core.restorePoints?.directoryChanged();
       service.thresholdChecks.addHalves(service.ports.directory());
     };
+    core.onFleetChange = () => service.planner?.fleetChanged();
     keyspaces.onDirectoryLeader = (leading) => service.lead(leading);
     keyspaces.onShardApplied = (shard, name) => service.thresholdChecks.add(shard, name);
     core.reports.busyShards = () => service.planner?.busyShards() ?? [];
@@ -349,7 +350,7 @@ export class KeyspaceService extends KeyspaceAccess {
     // The options are committed. If this fails, the directory's leader updates the fleet later.
     await this.shardOptions.align().catch(() => undefined);
     if (options.durability === undefined) return;
-    await waitUntilOnDisk(
+    await waitUntilDurable(
       this.core,
       () => this.requireEntry(name),
       () => this.ports.directory(),
@@ -384,7 +385,7 @@ export class KeyspaceService extends KeyspaceAccess {
     const local = this.core.host.replica(group)?.machine;
     const machine = local instanceof NativeShard ? local : undefined;
     const counted = status ?? machine?.statistics();
-    const members = status?.voters ?? this.core.fleet.groups.get(name)?.members ?? [];
+    const members = status?.voters ?? this.core.fleet.groups.byId(group)?.members ?? [];
     return {
       name,
       start,
@@ -449,7 +450,12 @@ export class KeyspaceService extends KeyspaceAccess {
     }
     const { type, keyspace, sender, receiver, pauseMs } = event;
     const rounded = pauseMs && Math.round(pauseMs * 10) / 10;
-    this.core.log("info", DONE[type], { keyspace, from: sender, to: receiver, pauseMs: rounded });
+    this.core.log("info", sender === receiver ? "moved a shard to another group" : DONE[type], {
+      keyspace,
+      from: sender,
+      to: receiver,
+      pauseMs: rounded,
+    });
     if (type === "convert") return;
     events.emit(type, { keyspace, from: sender, to: receiver, pause: pauseMs ?? 0 });
   }

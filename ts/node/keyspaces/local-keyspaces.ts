@@ -15,6 +15,7 @@ import { REPLICAS_DEFAULT } from "../../config/options/raft-options.ts";
 import { KnownState, type StateVersion } from "../../replica/host/known-state.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 import { DataMachine, type StateImage } from "../../replica/machine/data-machine.ts";
+import { SharedGroupMachine } from "../../replica/machine/shared-group-machine.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { ValuePerKey } from "../../shard/module/module.ts";
 import type { Core } from "../core/core.ts";
@@ -28,6 +29,7 @@ import { KeyspaceUpgrades } from "./keyspace-upgrades.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
 import { LocalShards } from "./local-shards.ts";
 import { RestoreHolds } from "./restore-holds.ts";
+import { UnboundSenders } from "./unbound-senders.ts";
 
 /** The module name under which a keyspace's shards are known to the fleet. */
 export function keyspaceModule(keyspace: string): string {
@@ -61,6 +63,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   readonly metrics: KeyspaceMetrics;
   readonly upgrades: KeyspaceUpgrades;
   private readonly routes: EngineRoutes;
+  private readonly senders: UnboundSenders;
   readonly holdsLeases: boolean;
   private readonly core: Core;
   readonly byName = new Map<string, LocalKeyspace>();
@@ -99,6 +102,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.shards = new LocalShards(core, this, new RestoreHolds(core, this));
     this.metrics = new KeyspaceMetrics(core, this);
     this.routes = new EngineRoutes(core);
+    this.senders = new UnboundSenders(core, this);
     core.keyspaces = this;
     core.groups.bind(DIRECTORY_NAME, this.localDirectory.machine);
   }
@@ -250,6 +254,12 @@ export class LocalKeyspaces implements KeyspacesPort {
     if (replica.name === DIRECTORY_NAME) this.onDirectoryLeader?.(replica.leading);
     const shard = replica.machine;
     if (shard instanceof NativeShard) this.shards.observe(replica, shard);
+    // After the group's shards have heard of it.
+    if (shard instanceof SharedGroupMachine) queueMicrotask(() => this.senders.update());
+  }
+
+  withdrawStandIn(shard: number): Promise<void> | undefined {
+    return this.senders.withdraw(shard);
   }
 
   keyspaceOf(route: number): string | undefined {
@@ -328,6 +338,7 @@ export class LocalKeyspaces implements KeyspacesPort {
       this.followed.add(entry);
     }
     this.routes.retain(known);
+    this.senders.update();
     this.onDirectoryChange?.();
     this.core.onMetadataChange?.();
     this.core.lookups.metadataChanged();

@@ -63,7 +63,7 @@ export class LocalShards {
     const { number, range, kept } = group.settings as unknown as ShardSettings;
     const common = { keyspace: name, group: group.id, module };
     if (kept === undefined) return new LegacyShard({ ...common, range, retained });
-    const place = createNodeContext(this.core, group.name, name);
+    const place = createNodeContext(this.core, group, name);
     const hashOf = (key: Uint8Array) =>
       keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
     const upgrades = this.registry.upgrades.forShards(name);

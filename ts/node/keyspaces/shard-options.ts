@@ -2,6 +2,8 @@
 import { isInMemory } from "../../base/durability.ts";
 import { pickOverrides } from "../../base/group-overrides.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
+import { raftGroupOf } from "../../cluster/placement/group.ts";
+import { hasOptions } from "../../cluster/placement/sharing.ts";
 import { groupById } from "../../cluster/placement/state.ts";
 import { schedule } from "../../cluster/timer.ts";
 import type { Core } from "../core/core.ts";
@@ -36,16 +38,16 @@ export class ShardOptions {
   async align(): Promise<void> {
     const { core } = this;
     for (const { settings, shards } of this.directory().keyspaces.values()) {
-      const { replicas, durability, electionTimeout } = settings;
+      const { replicas } = settings;
       const groups = shards.map(({ group }) => group);
       const outdated = groups.filter((id) => {
         const group = groupById(core.fleet, id);
         // A move between memory and disk replaces the group instead.
         if (group?.state !== "active" || isInMemory(group) !== isInMemory(settings)) return false;
+        // The planner moves a shard out of a group that it shares with other keyspaces.
+        const { shards: together = [] } = groupById(core.fleet, raftGroupOf(group)) ?? {};
         return (
-          group.replicas !== replicas ||
-          group.durability !== durability ||
-          group.electionTimeout !== electionTimeout
+          !hasOptions(group, settings) && together.every(({ module }) => module === group.module)
         );
       });
       if (outdated.length === 0) continue;

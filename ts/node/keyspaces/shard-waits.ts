@@ -149,11 +149,11 @@ export async function waitForMinShards(core: Core, current: () => KeyspaceEntry)
 }
 
 /**
- * Waits for a move from memory to disk while it makes progress. Until it completes, losing one
- * in-memory shard would lose the whole keyspace.
- * @throws `TIMEOUT` if it stalls
+ * Waits, while there is progress, for the moves that a keyspace's durability needs: from memory to disk,
+ * and out of a shared group that does not sync. Until then, a crash could lose acknowledged writes.
+ * @throws `TIMEOUT` if they stall
  */
-export async function waitUntilOnDisk(
+export async function waitUntilDurable(
   core: Core,
   current: () => KeyspaceEntry,
   directory: () => DirectoryState,
@@ -161,18 +161,26 @@ export async function waitUntilOnDisk(
   const since = performance.now();
   let before = Number.POSITIVE_INFINITY;
   const deadline = new Deadline(GROUP_WAIT_MS_MAX);
-  const isOnDisk = () => {
+  const isDurable = () => {
     const { name, shards, settings } = current();
     const coming = [...directory().workflows.values()].filter(({ keyspace }) => keyspace === name);
-    const left = [...shards, ...coming].filter((it) => "inMemory" in it && it.inMemory).length;
+    const inMemory = [...shards, ...coming].filter((it) => "inMemory" in it && it.inMemory);
+    const unsynced = (settings.durability === "fsync" ? shards : []).filter(({ group: id }) => {
+      const group = groupById(core.fleet, id);
+      return (
+        group?.sharedGroup !== undefined &&
+        (group.durability ?? core.settings.durability) !== "fsync"
+      );
+    });
+    const left = inMemory.length + unsynced.length;
     if (left === 0 || settings.durability === "memory") return true;
     core.checkFollows();
     if (left < before) deadline.renew();
     before = left;
     return false;
   };
-  if (await repeatUntil(deadline, () => pollDelayMs(POLL_MS, since), isOnDisk)) return;
+  if (await repeatUntil(deadline, () => pollDelayMs(POLL_MS, since), isDurable)) return;
   const { name: keyspace } = current();
-  const message = `shards of keyspace ${keyspace} are still in memory: none of it is durable until they have moved. The move continues; repeat the call to wait for it`;
+  const message = `shards of keyspace ${keyspace} are still in memory, or in a group that does not sync: none of it is durable until they have moved. The move continues; repeat the call to wait for it`;
   throw new RaftKVError("TIMEOUT", message, { keyspace });
 }

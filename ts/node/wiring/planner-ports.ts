@@ -5,6 +5,8 @@ import { repeatUntil } from "../../base/flow/retry.ts";
 import { FAULT_TOLERANT_VOTERS } from "../../base/limits.ts";
 import { OWN_CALL } from "../../calls/call.ts";
 import type { DirectoryState } from "../../cluster/directory/state.ts";
+import { SHARING_LEVEL } from "../../cluster/placement/feature-level.ts";
+import { raftGroupOf } from "../../cluster/placement/group.ts";
 import {
   canLead,
   eligibleNodes,
@@ -50,6 +52,7 @@ export function plannerPorts(core: Core, workflows: WorkflowPorts): PlannerPorts
       return reached.length < needed || engine.damaged(group) === "state";
     },
     fleet: () => core.fleet,
+    isSharing: () => core.features.isEnabled(SHARING_LEVEL),
     poll: async (node, keyspaces) =>
       node === core.nodeId
         ? core.controller.load.report(keyspaces)
@@ -63,7 +66,7 @@ export function plannerPorts(core: Core, workflows: WorkflowPorts): PlannerPorts
   };
 }
 
-/** Moves the leader of a new automatic shard to the others', while no call can be delayed by it. */
+/** Moves the leader of a new automatic shard's new group to the others', while no call can be delayed by it. */
 export async function joinLeaders(
   core: Core,
   id: number,
@@ -72,6 +75,9 @@ export async function joinLeaders(
   const group = groupById(core.fleet, id);
   const [creator, second] = group?.members ?? [];
   if (group === undefined || creator === undefined || second === undefined) return;
+  const { name, shards = [] } = groupById(core.fleet, raftGroupOf(group)) ?? group;
+  if (group.sharedGroup !== undefined && (shards[0]?.id !== id || group.preferred !== undefined))
+    return;
   // Even the creator must be recorded, or balancing would pick a leader by hash.
   const node = firstLeader(group, directory, core.fleet) ?? creator;
   const movesNow = node !== creator && canLead(core.fleet, group, node);
@@ -80,6 +86,6 @@ export async function joinLeaders(
     repeatUntil(deadline, FIRST_LEADER_POLL_MS, () => !core.isOpen || isDone());
   // A preference for a group that is not yet created takes effect only in the next balancing round.
   if (movesNow) await until(() => groupById(core.fleet, id)?.created !== false);
-  await core.fleetCommand({ type: "preferLeader", name: group.name, node, spreads: true });
+  await core.fleetCommand({ type: "preferLeader", name, node, spreads: true });
   if (movesNow) await until(async () => (await core.reads.leader(id, OWN_CALL)) === node);
 }

@@ -5,6 +5,7 @@ import { FEED_WAIT_MS } from "../../base/limits.ts";
 import { asError } from "../../calls/call.ts";
 import { sendResults } from "../../calls/rpc/large-calls.ts";
 import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
+import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
 import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
@@ -12,7 +13,11 @@ import { DecodeLimiter } from "../../shard/read-cache/key-lookup.ts";
 import type { Core } from "../core/core.ts";
 
 /** The node services that a group's leader needs to run commands. */
-export function createNodeContext(core: Core, group: string, keyspace?: string): ShardContext {
+export function createNodeContext(
+  core: Core,
+  { id, name: group }: Pick<HostedGroup, "id" | "name">,
+  keyspace?: string,
+): ShardContext {
   const { engine, caller } = core;
   const waitsOf = (node: number) => (node === caller.nodeId ? caller : core).reads.waits;
   const failed = (error: unknown) => {
@@ -32,7 +37,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
           cause,
         }),
       );
-    if (code === "DATA_CORRUPTED") void transferLeadership(core, group);
+    if (code === "DATA_CORRUPTED") void transferLeadership(core, id);
   };
   return {
     engine,
@@ -42,7 +47,7 @@ export function createNodeContext(core: Core, group: string, keyspace?: string):
     submitter: core.client.local,
     heap: heapOf(core),
     failed,
-    hasOthers: () => (core.fleet.groups.get(group)?.members.length ?? 0) > 1,
+    hasOthers: () => (core.fleet.groups.byId(id)?.members.length ?? 0) > 1,
     isListening: core.settings.listen !== undefined,
     spool: core.spool,
     transactionPeers: core.transactionRouter,
@@ -69,11 +74,10 @@ export const heapOf: (core: Core) => CacheEvictor = perNode(
 const decodeLimiterOf = perNode(() => new DecodeLimiter());
 
 /** Transfers leadership to the first other member that accepts it. */
-async function transferLeadership(core: Core, name: string): Promise<void> {
-  const group = core.fleet.groups.get(name);
-  for (const node of group?.members ?? []) {
-    if (node === core.nodeId || core.host.replica(group?.id ?? -1)?.leading !== true) continue;
-    const isDone = core.engine.transferLeader(group?.id ?? -1, node);
+async function transferLeadership(core: Core, group: number): Promise<void> {
+  for (const node of core.fleet.groups.byId(group)?.members ?? []) {
+    if (node === core.nodeId || core.host.replica(group)?.leading !== true) continue;
+    const isDone = core.engine.transferLeader(group, node);
     if (await isDone.then(() => true).catch(() => false)) return;
   }
 }

@@ -13,9 +13,12 @@ import type {
 } from "../../cluster/directory/commands.ts";
 import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
 import type { GroupReference } from "../../cluster/directory/workflow.ts";
+import { isMove } from "../../cluster/directory/workflow.ts";
 import type { FleetReplies } from "../../cluster/placement/commands.ts";
+import { SHARING_LEVEL } from "../../cluster/placement/feature-level.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { canLead, eligibleNodes, groupById, isReachable } from "../../cluster/placement/state.ts";
+import { mayShare } from "../../cluster/planner/departures.ts";
 import type {
   Cancel,
   CreateGroup,
@@ -118,6 +121,7 @@ export class NodeWorkflowPorts implements WorkflowPorts {
     name,
     token,
     inMemory,
+    transfer,
   }: CreateGroup): Promise<FleetReplies["addGroup"]> {
     const range = role === "first" ? WHOLE_RANGE : null;
     const { start, end } = range ?? { start: 0, end: 0 };
@@ -136,6 +140,13 @@ export class NodeWorkflowPorts implements WorkflowPorts {
       range,
       ...kept,
     };
+    const replaces = transfer && isMove(transfer) ? transfer.sender.group : undefined;
+    const shares = !inMemory && mayShare(keyspace) && this.core.features.isEnabled(SHARING_LEVEL);
+    const into =
+      transfer?.kind === "split"
+        ? groupById(this.core.fleet, transfer.sender.group)?.sharedGroup
+        : undefined;
+    const sharing = transfer?.sharing ?? (into === undefined ? {} : { into });
     await this.freeName(name);
     const reply = (await this.core.fleetRequest({
       type: "addGroup",
@@ -145,9 +156,11 @@ export class NodeWorkflowPorts implements WorkflowPorts {
       module: keyspaceModule(keyspace.name),
       settings: { ...settings },
       token,
+      ...(shares && { sharing }),
+      ...(replaces !== undefined && { replaces }),
     })) as FleetReplies["addGroup"];
-    const group = reply.ok ? this.core.group(name) : undefined;
-    if (group === undefined) return reply;
+    const group = reply.ok ? groupById(this.core.fleet, reply.group) : undefined;
+    if (group?.state !== "active") return reply;
     await this.core.groups.ready(group).catch((error: unknown) => {
       // An in-memory group is recreated automatically.
       if (role !== "first" || inMemory || !this.lacksCreator(group.id)) throw error;
@@ -155,7 +168,7 @@ export class NodeWorkflowPorts implements WorkflowPorts {
         `no node assigned to ${name} can initialize it: open the keyspace again`,
       );
     });
-    // If this fails, the planner gathers the leaders later.
+    // If this fails, the group only starts under another leader.
     if (isAutomatic(keyspace.policy))
       await joinLeaders(this.core, group.id, this.directory()).catch(() => undefined);
     return reply;

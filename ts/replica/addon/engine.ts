@@ -256,6 +256,7 @@ type AsyncName = {
 /** These reject where the addon throws, as it does for a wrong argument. */
 const ASYNC_METHODS: Readonly<Record<Exclude<AsyncName, keyof OpenEngine>, true>> = {
   addLearner: true,
+  addShard: true,
   addToRebuild: true,
   bindGroup: true,
   breakGroup: true,
@@ -277,6 +278,7 @@ const ASYNC_METHODS: Readonly<Record<Exclude<AsyncName, keyof OpenEngine>, true>
   rebuildShard: true,
   recoverGroup: true,
   removeGroup: true,
+  removeShard: true,
   requireFeatureLevel: true,
   scrub: true,
   setCluster: true,

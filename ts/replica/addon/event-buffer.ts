@@ -1,5 +1,7 @@
 /** Reads fields from a buffer of engine events. */
 
+import { EVENT } from "./frames.ts";
+
 const TWO_32 = 0x1_0000_0000;
 
 /** A buffer of events. `at` is the word offset of the next event. */
@@ -38,4 +40,11 @@ export function readBytes(from: Pick<EventBuffer, "bytes" | "words">, at: number
 /** Reads a length-prefixed UTF-8 string. */
 export function readUtf8(from: EventBuffer, at: number): string {
   return new TextDecoder().decode(readBytes(from, at));
+}
+
+/** A copy of the whole event whose payload starts at word `payload`, in a buffer of its own. */
+export function copyEvent({ words, bytes }: EventBuffer, payload: number): Uint8Array {
+  const start = payload - EVENT.rest;
+  const length = words[start + EVENT.length] as number;
+  return new Uint8Array(bytes.subarray(start * 4, start * 4 + length));
 }

@@ -86,6 +86,8 @@ export const EVENT_TYPE = {
   putsApplied: 28,
   putAnswers: 29,
   roundDue: 30,
+  shardAdded: 31,
+  shardRemoved: 32,
 } as const;
 
 /** Words of a "run" event's payload. */

@@ -6,6 +6,8 @@
 const TAG = 1;
 /** The tag of an ephemeral shard, which is not persisted. */
 const EPHEMERAL_TAG = 2;
+/** The whole prefix of a shared group, whose shards have descriptors of their own. */
+export const SHARED_PREFIX: Uint8Array = Uint8Array.of(3);
 const HEADER_BYTES = 11;
 
 /** The settings that the engine needs to create a native shard. */
@@ -31,8 +33,9 @@ export function encodeShardPrefix(settings: NativeShardSettings): Uint8Array {
   return prefix;
 }
 
-/** Returns the length of a descriptor's prefix, or 0 if the group is not a native shard. */
+/** Returns the length of a descriptor's prefix, or 0 if the host applies the group's log. */
 export function shardPrefixLength(descriptor: Uint8Array): number {
+  if (descriptor[0] === SHARED_PREFIX[0]) return SHARED_PREFIX.length;
   if (descriptor[0] !== TAG && descriptor[0] !== EPHEMERAL_TAG) return 0;
   return HEADER_BYTES + (descriptor[9] as number) + 256 * (descriptor[10] as number);
 }

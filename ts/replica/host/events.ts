@@ -28,6 +28,16 @@ export function dispatchClusterEvent(
     case EVENT_TYPE.memberRemoved:
       listener.memberRemoved?.(group);
       break;
+    case EVENT_TYPE.shardAdded:
+      listener.shardAdded?.(
+        group,
+        words[payload] as number,
+        new Uint8Array(readBytes(from, payload + 1)),
+      );
+      break;
+    case EVENT_TYPE.shardRemoved:
+      listener.shardRemoved?.(words[payload] as number);
+      break;
     case EVENT_TYPE.groupStopped:
       listener.groupStopped?.(group);
       break;

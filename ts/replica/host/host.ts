@@ -4,6 +4,7 @@ import { SLICE_MS, Slice, scheduler, type Task } from "../../base/flow/scheduler
 import { DRAIN_BYTES_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../addon/engine.ts";
 import {
+  copyEvent,
   type EventBuffer,
   readBytes,
   readLong,
@@ -13,6 +14,7 @@ import {
 import { ENGINE_LOG_LEVEL, EVENT, EVENT_TYPE, RUN_OUTCOME } from "../addon/frames.ts";
 import type { StateMachine } from "../machine/machine.ts";
 import { Sessions } from "../machine/sessions.ts";
+import { SharedGroupMachine } from "../machine/shared-group-machine.ts";
 import { DeferredCleanup } from "./cleanup.ts";
 import { ConsistencyChecks, type Difference } from "./consistency-checks.ts";
 import { parseEngineLog } from "./engine-log.ts";
@@ -42,6 +44,11 @@ interface Hosted {
   readonly forwarded: ForwardedResults;
   /** Whether the `bound` event has arrived. Earlier events may belong to a previous opening. */
   isBound: boolean;
+  /** For a shared group, its attached shards. */
+  readonly shards: Set<Hosted>;
+  /** For a shared group, its latest events of each kind about leadership. A newly bound shard gets them. */
+  elected?: EventBuffer | undefined;
+  ready?: EventBuffer | undefined;
 }
 
 /**
@@ -88,9 +95,14 @@ export class Host {
 
   /**
    * Creates a group's replica. Call it before the engine opens the group, because the first events
-   * arrive before that call resolves.
+   * arrive before that call resolves. A shard in a shared group needs that group's open replica.
    */
-  attach(group: number, name: string, build: (sessions: Sessions) => StateMachine): Replica {
+  attach(
+    group: number,
+    name: string,
+    build: (sessions: Sessions) => StateMachine,
+    sharedGroup?: Replica,
+  ): Replica {
     const difference = this.unbound.differenceOf(group);
     this.forgetOpening(group);
     const sessions = new Sessions();
@@ -103,18 +115,29 @@ export class Host {
       readIndex,
       forwarded,
       checks,
+      sharedGroup,
     });
-    this.replicas.set(group, { replica, forwarded, isBound: false });
+    const hosted = { replica, forwarded, isBound: false, shards: new Set<Hosted>() };
+    this.replicas.set(group, hosted);
+    this.sharedGroupOf(replica)?.shards.add(hosted);
     if (difference !== null) this.quarantine(replica, difference);
     return replica;
   }
 
-  /** Closes and removes a group's replica. */
+  /** Passes events to a shard in a shared group that is not bound in the engine, as a `bound` event would. */
+  serveUnbound(shard: number): void {
+    const hosted = this.replicas.get(shard);
+    if (hosted?.isBound === false) this.bound(hosted);
+  }
+
+  /** Closes and removes a group's replica, and those of its shards. */
   detach(group: number): void {
     this.forgetOpening(group);
     const hosted = this.replicas.get(group);
     if (hosted === undefined) return;
     const { replica } = hosted;
+    for (const shard of [...hosted.shards]) this.detach(shard.replica.group);
+    this.sharedGroupOf(replica)?.shards.delete(hosted);
     this.snapshots.cancel(replica);
     this.checks.cancel(replica);
     replica.quarantine?.end();
@@ -138,9 +161,10 @@ export class Host {
     return this.replica(group) ?? this.unbound.lead(group);
   }
 
-  /** All replicas of this node. */
+  /** All replicas of this node, apart from those of shared groups themselves. */
   *all(): IterableIterator<Replica> {
-    for (const { replica } of this.replicas.values()) yield replica;
+    for (const { replica } of this.replicas.values())
+      if (!(replica.machine instanceof SharedGroupMachine)) yield replica;
   }
 
   /** Describes the problems of replicas that are still serving. */
@@ -285,6 +309,11 @@ export class Host {
         this.detach(group);
         this.handleClusterEvent(type, group, from, payload);
         return;
+      case EVENT_TYPE.shardRemoved:
+        this.detach(words[payload] as number);
+        this.handleClusterEvent(type, group, from, payload);
+        return;
+      case EVENT_TYPE.shardAdded:
       case EVENT_TYPE.memberWanted:
       case EVENT_TYPE.groupStopped:
       case EVENT_TYPE.call:
@@ -302,9 +331,37 @@ export class Host {
       if (type === EVENT_TYPE.run)
         this.engine.completeRun(readLong(words, payload), RUN_OUTCOME.notRun, NOTHING);
       else if (hosted === undefined) this.handleUnboundEvent(group, type, from, payload);
-      else hosted.isBound = type === EVENT_TYPE.bound;
+      else if (type === EVENT_TYPE.bound) this.bound(hosted);
       return;
     }
+    this.deliver(hosted, type, from, payload);
+    if (type === EVENT_TYPE.leaderChanged || type === EVENT_TYPE.leaderReady)
+      this.shareLeadership(hosted, type, from, payload);
+  }
+
+  private sharedGroupOf({ sharedGroup }: Replica): Hosted | undefined {
+    return sharedGroup && this.replicas.get(sharedGroup.group);
+  }
+
+  private bound(hosted: Hosted): void {
+    hosted.isBound = true;
+    const group = this.sharedGroupOf(hosted.replica);
+    if (group?.elected) this.deliver(hosted, EVENT_TYPE.leaderChanged, group.elected, EVENT.rest);
+    if (group?.ready && group.replica.leading)
+      this.deliver(hosted, EVENT_TYPE.leaderReady, group.ready, EVENT.rest);
+  }
+
+  /** The engine reports leadership once per group. */
+  private shareLeadership(hosted: Hosted, type: number, from: EventBuffer, payload: number): void {
+    if (!(hosted.replica.machine instanceof SharedGroupMachine)) return;
+    hosted[type === EVENT_TYPE.leaderChanged ? "elected" : "ready"] = toEventBuffer(
+      copyEvent(from, payload),
+    );
+    for (const shard of [...hosted.shards])
+      if (shard.isBound) this.deliver(shard, type, from, payload);
+  }
+
+  private deliver(hosted: Hosted, type: number, from: EventBuffer, payload: number): void {
     const { replica } = hosted;
     try {
       if (replica.quarantine?.take(type, from, payload) === true) return;
@@ -472,7 +529,8 @@ export class Host {
     } catch (error) {
       replica.native?.giveUp(error);
     }
-    replica.skipTo(index);
+    // A shared group's entry counts once all its parts have been handled, which `entrySkipped` reports.
+    if (replica.sharedGroup === undefined) replica.skipTo(index);
   }
 
   /** Tracks snapshot write failures. Kind 0 means that the group has recovered. */
@@ -491,14 +549,16 @@ export class Host {
   private lead(replica: Replica, term: number): void {
     replica.leading = true;
     replica.ledTerm = term;
-    this.engine.hostReady(replica.group, term, replica.time);
+    if (replica.sharedGroup === undefined) this.engine.hostReady(replica.group, term, replica.time);
     this.leaderChanged(replica);
   }
 
   /** A storage failure ends all leaderships, but the engine sends no per-group event for it. */
   private stepDownAll(): void {
-    for (const replica of [...this.all()]) {
+    for (const hosted of [...this.replicas.values()]) {
+      const { replica } = hosted;
       if (replica.leader !== this.self.node) continue;
+      hosted.elected = undefined;
       replica.leader = 0;
       replica.leading = false;
       this.leaderChanged(replica);

@@ -51,6 +51,10 @@ export interface ClusterListener {
   memberWanted(group: number, descriptor: Uint8Array): void;
   /** This node was removed from the group, and its replica is gone. */
   memberRemoved(group: number): void;
+  /** The local replica of a shared group has a shard, which runs without a module until `bindShard`. */
+  shardAdded(group: number, shard: number, descriptor: Uint8Array): void;
+  /** A shard was removed from its shared group, and its replica is gone. */
+  shardRemoved(shard: number): void;
   /** The local replica stopped after a failure and must be reopened from storage. */
   groupStopped(group: number): void;
   /** An RPC has arrived. */

@@ -1,7 +1,7 @@
 /** Takes a diverged or corrupt replica out of service until it is rebuilt from its leader. */
 import { SLICE_MS, Slice, scheduler } from "../../base/flow/scheduler.ts";
 import type { NativeEngine } from "../addon/engine.ts";
-import { type EventBuffer, readLong, toEventBuffer } from "../addon/event-buffer.ts";
+import { copyEvent, type EventBuffer, readLong, toEventBuffer } from "../addon/event-buffer.ts";
 import { EVENT, EVENT_TYPE, RUN_OUTCOME } from "../addon/frames.ts";
 
 /** Bytes of entries buffered while a replica is rebuilt from its leader's state. */
@@ -161,16 +161,16 @@ export class CommandLogQuarantine implements Quarantine {
     this.context.released(term);
   }
 
-  private bufferEvent({ words, bytes }: EventBuffer, payload: number): void {
-    const start = payload - EVENT.rest;
-    const length = words[start + EVENT.length] as number;
+  private bufferEvent(from: EventBuffer, payload: number): void {
+    const event = copyEvent(from, payload);
+    const { length } = event;
     if (this.bufferedBytes + length > REBUILD_KEPT_BYTES_MAX) {
       // The state requested so far is now too old. The next attempt starts from here.
       this.buffered = [];
       this.bufferedBytes = 0;
-      this.since = readLong(words, payload) - 1;
+      this.since = readLong(from.words, payload) - 1;
     }
-    this.buffered.push(bytes.slice(start * 4, start * 4 + length));
+    this.buffered.push(event);
     this.bufferedBytes += length;
   }
 

@@ -1,4 +1,4 @@
-/** A group's replica on this node. */
+/** The replica of a shard or a group on this node. */
 import { withLegacyRules } from "../../base/codec/legacy-rules.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
@@ -19,6 +19,7 @@ import {
 } from "../machine/machine.ts";
 import { NativeMachine } from "../machine/native-machine.ts";
 import type { RetainedBatch, SessionImage, Sessions } from "../machine/sessions.ts";
+import { AppliedIndex } from "./applied-index.ts";
 import { type ForwardedResults, LATE } from "./forwarded-results.ts";
 import type { Leases } from "./leases.ts";
 import type { Quarantine } from "./quarantine.ts";
@@ -46,6 +47,8 @@ export interface ReplicaServices {
   readonly forwarded: ForwardedResults;
   readonly checks: HostCommandRunner;
   readonly settle: SettleRequest;
+  /** For a shard in a shared group, that group's replica. */
+  readonly sharedGroup?: Replica | undefined;
 }
 
 interface Preamble {
@@ -93,15 +96,15 @@ export class Replica {
   quarantine: Quarantine | null = null;
   /** How often it was quarantined. State that was read before a quarantine is suspect. */
   quarantines = 0;
-  /** Index of the last entry that was applied. A native shard tracks it only while it leads. */
-  applied = 0;
+  /** The shared group that this shard is in. Leadership and the lease are copied from it. */
+  readonly sharedGroup: Replica | undefined;
   /** Called after entries were applied or a snapshot was installed. */
   onApplied: (() => void) | undefined;
 
   private readonly self: SelfIdentity;
   private readonly leases: Leases;
   private readonly readIndex: ReadIndexRounds;
-  private readonly applyWaiters = new ApplyWaiters();
+  private readonly progress: AppliedIndex;
   private readonly forwarded: ForwardedResults;
   private readonly checks: HostCommandRunner;
   private readonly settleCaller: SettleRequest;
@@ -128,6 +131,8 @@ export class Replica {
     this.machine = machine;
     machine.gate = this;
     this.sessions = sessions;
+    this.sharedGroup = services.sharedGroup;
+    this.progress = services.sharedGroup?.progress ?? new AppliedIndex();
     this.self = services.self;
     this.leases = services.leases;
     this.readIndex = services.readIndex;
@@ -135,6 +140,15 @@ export class Replica {
     this.checks = services.checks;
     this.settleCaller = services.settle;
     this.context = new ReplicaContext((origin, result) => this.settleParked(origin, result));
+  }
+
+  /** Index of the last entry that was applied. A native shard tracks it only while it leads. */
+  get applied(): number {
+    return this.progress.value;
+  }
+
+  set applied(index: number) {
+    this.progress.value = index;
   }
 
   /** The machine, if it is native. */
@@ -180,14 +194,14 @@ export class Replica {
     const { leases, leaseSlot, applied } = this;
     if (leases.holds(leaseSlot)) {
       const shown = Math.max(applied + leases.missing(leaseSlot, applied), this.exposed);
-      return shown <= applied ? Promise.resolve() : this.applyWaiters.wait(shown);
+      return this.applies(shown);
     }
     return this.confirmed();
   }
 
   /** Resolves once this leader has applied an entry of its log. */
   applies(index: number): Promise<void> {
-    return index <= this.applied ? Promise.resolve() : this.applyWaiters.wait(index);
+    return this.progress.wait(index, this.group);
   }
 
   /** Resolves once a quorum has confirmed this node's leadership, regardless of the lease. */
@@ -205,15 +219,14 @@ export class Replica {
 
   /** Advances past an entry that has nothing to apply, or that a native shard has handled. */
   skipTo(index: number): void {
-    this.applied = index;
-    this.applyWaiters.reached(index);
+    this.progress.advance(index);
   }
 
   /** Closes the replica and rejects waiting reads. */
   end(): void {
     this.leading = false;
     this.leaseSlot = -1;
-    this.applyWaiters.end();
+    this.progress.end(this.group);
     this.forwarded.end();
     this.readIndex.end(this.group);
   }
@@ -246,8 +259,7 @@ export class Replica {
       this.applyBatch(words, bytes, batch);
       batch += (words[batch + BATCH.length] as number) >> 2;
     }
-    this.applied = index;
-    this.applyWaiters.reached(index);
+    this.progress.advance(index);
   }
 
   /** The first snapshot piece, which holds the clock and the sessions. */
@@ -415,42 +427,4 @@ function forgetThrown(result: Result | typeof PARKED): void {
 export function resultValue(result: Exclude<Result, Refusal>): unknown {
   if (typeof result !== "object" || result === null) return result;
   return decodeValue(result.bytes);
-}
-
-interface ApplyWaiter {
-  readonly index: number;
-  readonly promise: Promise<void>;
-  readonly resolve: () => void;
-  readonly reject: (error: unknown) => void;
-}
-
-/** Delays lease reads until this node has applied the entries that other nodes may have seen. */
-class ApplyWaiters {
-  private waiting: ApplyWaiter[] = [];
-
-  /** Resolves when the entry of this index has been applied. */
-  wait(index: number): Promise<void> {
-    const last = this.waiting.at(-1);
-    // Concurrent reads share one promise.
-    if (last?.index === index) return last.promise;
-    const { promise, resolve, reject } = Promise.withResolvers<void>();
-    // The reads may have timed out before the rejection.
-    promise.catch(() => undefined);
-    this.waiting.push({ index, promise, resolve, reject });
-    return promise;
-  }
-
-  /** Everything up to this index has been applied. */
-  reached(index: number): void {
-    if (this.waiting.length === 0) return;
-    const due = this.waiting.filter((waiting) => waiting.index <= index);
-    this.waiting = this.waiting.filter((waiting) => waiting.index > index);
-    for (const { resolve } of due) resolve();
-  }
-
-  /** Rejects all waiters when the replica closes. */
-  end(): void {
-    const error = new RaftKVError("NO_LEADER", "the replica of the group was closed");
-    for (const { reject } of this.waiting.splice(0)) reject(error);
-  }
 }

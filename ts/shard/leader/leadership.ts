@@ -424,7 +424,7 @@ export class Leadership {
   begin(): void {
     this.isLeading = true;
     this.clock.lead(this.queues.inFlight.hasUnanswered);
-    this.scanner.start();
+    if (!this.context.onlySends) this.scanner.start();
     this.queues.ids.start();
     this.transactions.begin();
     this.coverage.reset(true);
@@ -524,6 +524,10 @@ export class Leadership {
       this.queues.ids.writeRestored(writer, isAdmitted ? ids : []);
     });
     return isLogged && isAdmitted;
+  }
+
+  get hasUnansweredProposals(): boolean {
+    return this.queues.inFlight.hasUnanswered;
   }
 
   get bytesLogged(): number {

@@ -99,6 +99,8 @@ export interface NativeShardOptions {
   readonly followers?: KeyspaceFollowers;
   readonly place: ShardContext;
   readonly upgrades?: ClusterUpgrades;
+  /** Set for an `UnboundSender`, which leaves expiry and alarms to the receiver. */
+  readonly onlySends?: boolean;
   /** Set for a consensus group, whose commands all use one implicit key. */
   readonly hasOneKey?: boolean;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
@@ -217,6 +219,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       shard: this,
       upgrades: options.upgrades ?? NO_UPGRADES,
       onlyKey: this.onlyKey,
+      onlySends: options.onlySends === true,
       subscriptions: this.subscriptions,
       keys: this.keys,
       runner: this.runner,
@@ -315,6 +318,11 @@ export class NativeShard extends NativeMachine implements HostedShard {
   /** See `Leadership.hookCallsOwedAfter`. */
   get hookCallsOwedAfter(): number | null {
     return this.leadership.hookCallsOwedAfter;
+  }
+
+  /** Whether the engine has yet to answer any of this replica's proposals. */
+  get hasUnansweredProposals(): boolean {
+    return this.leadership.hasUnansweredProposals;
   }
 
   get changes(): number {

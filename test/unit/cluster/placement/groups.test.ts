@@ -23,14 +23,14 @@ describe("groups of a fleet", () => {
     let groups = FleetGroups.none;
     for (let id = 1; id <= count; id++) groups = groups.with(named(`name-${id}`, id));
     expect(groups.size).toBe(count);
-    for (let id = 1; id <= count; id += 2) groups = groups.without(`name-${id}`);
+    for (let id = 1; id <= count; id += 2) groups = groups.without({ id, name: `name-${id}` });
     expect(groups.size).toBe(count / 2);
     for (let id = 1; id <= count; id++) {
       const there = id % 2 === 0;
       expect(groups.get(`name-${id}`)?.id).toBe(there ? id : undefined);
       expect(groups.byId(id)?.name).toBe(there ? `name-${id}` : undefined);
     }
-    expect(groups.without("unknown")).toBe(groups);
+    expect(groups.without({ id: count + 1, name: "unknown" })).toBe(groups);
     expect(groups.get("unknown")).toBeUndefined();
   });
 

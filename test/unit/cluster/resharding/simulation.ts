@@ -176,6 +176,7 @@ export class Simulation {
         fleet: () => this.fleet.state,
         preferLeader: async (command) => this.tellFleet(command),
         poll: () => Promise.reject(new Error("no policy is automatic")),
+        isSharing: () => false,
         decided: () => undefined,
       },
       OPTIONS,
