@@ -39,6 +39,8 @@ export class Directory {
   state: DirectoryState = directoryModule.init();
   now = 1_000_000;
   node = 1;
+  /** Checks take time in proportion to the shards. */
+  isChecked = true;
   /** Workflow ids seen so far, to check that none is reused. */
   private readonly seen = new Map<number, string>();
 
@@ -48,7 +50,7 @@ export class Directory {
     const before = this.state.nextWorkflow;
     const [reply, next] = directoryModule.command(this.state, command);
     this.state = next;
-    this.check(before);
+    if (this.isChecked) this.check(before);
     return reply as Replies<Extract<DirectoryCommand, { type: C["type"] }>>;
   }
 

@@ -92,7 +92,7 @@ export class Fleet {
   }
 
   confirmAll(): void {
-    for (const { id } of this.state.groups.values()) this.confirm(id);
+    for (const { id } of this.state.groups.raftGroups()) this.confirm(id);
   }
 
   /** Balances and confirms until convergence. Returns the number of rounds. */

@@ -73,7 +73,8 @@ describe("stored bytes", () => {
     expect(cluster.leaders()).toHaveLength(3);
     expect(reasons(cluster)[0]).toBe("it stores 8000 MiB, but the keyspace has its maxShards (3)");
     demand.bytes = 0;
-    expect(await cluster.run(A_WHILE)).toEqual(["merge"]);
+    expect(await cluster.run(A_WHILE)).toEqual(["merge", "move"]);
+    expect(cluster.groups()).toHaveLength(1);
   });
 
   test("a large value splits its shard only once the other keys would half fill one", async () => {
@@ -98,7 +99,7 @@ describe("stored bytes", () => {
 });
 
 describe("CPU time", () => {
-  test("expensive commands split and spread, stay, and then merge and gather", async () => {
+  test("expensive commands split and spread, stay, and then merge", async () => {
     const demand = { module: 2.4 };
     const cluster = clusterWith(demand);
     await cluster.run(5);
@@ -138,7 +139,7 @@ describe("CPU time", () => {
     expect(await cluster.run(A_WHILE)).toEqual([]);
   });
 
-  test("leaders do not gather on a member whose quota cannot carry them", async () => {
+  test("shards do not move to a member whose quota cannot carry them", async () => {
     const cluster = clusterWith({});
     cluster.open("idle");
     cluster.open("other", { module: 0.3 });
@@ -239,13 +240,13 @@ describe("CPU time", () => {
 });
 
 describe("leaders", () => {
-  test("new keyspaces start on one member, and scattered ones gather there", async () => {
+  test("new keyspaces start in one group, and scattered ones return to it", async () => {
     const cluster = new Cluster();
     for (const name of "abcdef") cluster.open(name, { overhead: 0.05 });
-    expect(distinct(cluster)).toBe(1);
+    expect(cluster.groups()).toHaveLength(1);
     for (const [at, name] of [..."abcdef"].entries()) cluster.lead(`${name}_0`, 1 + (at % 3));
-    expect(await cluster.run(A_WHILE)).toEqual(["move", "move", "move", "move"]);
-    expect(distinct(cluster)).toBe(1);
+    expect(await cluster.run(A_WHILE)).toEqual(Array(5).fill("move"));
+    expect(cluster.groups()).toHaveLength(1);
   });
 
   test("they leave a member that its application keeps busy, together and for good", async () => {
@@ -333,7 +334,7 @@ describe("scope", () => {
   test("their leaders spread once the fleet is stable, also after lost commands", async () => {
     const cluster = new Cluster();
     cluster.open("k", {}, { ...POLICY, minShards: 3 });
-    await cluster.run(3);
+    await cluster.run(6);
     for (const name of cluster.directory.names("k")!) cluster.lead(name, 1);
     const seconds = SPREAD_AFTER_MS / 1_000;
     await cluster.run(seconds - 1);
