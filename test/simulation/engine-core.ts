@@ -1,34 +1,52 @@
 /** The base class of the simulated engine. */
 
-import { decodeValue } from "../../ts/base/codec/value.ts";
 import { seedRpcTimeout } from "../../ts/cluster/membership/joining.ts";
 import type { OnEvents } from "../../ts/replica/addon/engine.ts";
-import { LEASE_FOREVER, LEASE_TICK_MS, PEER_STATE } from "../../ts/replica/addon/frames.ts";
 import {
-  type NativeShardSettings,
-  shardPrefixLength,
-} from "../../ts/replica/addon/shard-descriptor.ts";
-import {
-  createStandaloneShard,
-  type StandaloneShard,
-} from "../../ts/replica/addon/standalone-shard.ts";
+  EVENT,
+  EVENT_TYPE,
+  LEASE_FOREVER,
+  LEASE_TICK_MS,
+  PEER_STATE,
+} from "../../ts/replica/addon/frames.ts";
+import { SHARED_PREFIX, shardPrefixLength } from "../../ts/replica/addon/shard-descriptor.ts";
+import type { StandaloneShard } from "../../ts/replica/addon/standalone-shard.ts";
 import { events } from "../unit/replica/host/support.ts";
 import type { Forwarder } from "./forwarder.ts";
 import { eventFrames, type SubmittedRecord } from "./frames.ts";
-import type { SimulatedGroup, Snapshot } from "./group.ts";
+import type { Entry, ShardFile, SimulatedGroup, Snapshot } from "./group.ts";
 import { GroupTime } from "./group-time.ts";
+import { OpenShard } from "./open-shard.ts";
 import type { Owner } from "./virtual-time.ts";
 import type { World } from "./world.ts";
 
 const SLOTS = 256;
 const LEASE_RENEWAL_MS = 40;
+/** How often and how long the events of an entry's later parts reach the JS runtime after the first. */
+const PART_GAP = { probability: 0.2, msMax: 10 };
+/** The events that the engine takes back when it reopens a shared group. */
+const STALE_EVENTS: readonly number[] = [
+  EVENT_TYPE.entrySkipped,
+  EVENT_TYPE.leaderChanged,
+  EVENT_TYPE.leaderReady,
+  EVENT_TYPE.bound,
+  EVENT_TYPE.shardAdded,
+  EVENT_TYPE.shardRemoved,
+];
+
+interface StoredReplica {
+  readonly descriptor: Uint8Array;
+  snapshot: Snapshot | null;
+  /** The files of a shared group's shards that were saved after its snapshot. */
+  files?: Map<number, ShardFile> | undefined;
+}
 
 /** The node state that survives a crash. */
 export interface Disk {
   readonly node: number;
   incarnation: number;
   cluster: number;
-  readonly stored: Map<number, { readonly descriptor: Uint8Array; snapshot: Snapshot | null }>;
+  readonly stored: Map<number, StoredReplica>;
   /** Permanently removed groups, which no leader can recreate here. */
   readonly gone: Set<number>;
 }
@@ -37,12 +55,9 @@ export interface Disk {
 export interface OpenGroup {
   readonly slot: number;
   bound: boolean;
-  /** The state of a native shard, which applies the log whether or not a module is bound. */
-  readonly shard: StandaloneShard | null;
-  /** Proposal numbers of this node's unapplied entries, by log index. */
-  readonly proposals: Map<number, { readonly number: number; readonly replies: Uint8Array }>;
-  /** The clock for commands that the JS runtime executes. */
-  readonly time: GroupTime;
+  /** Whether the engine applies the log, to the group's shards. */
+  readonly isNative: boolean;
+  readonly isShared: boolean;
   /** The last index delivered or applied. */
   deliveredIndex: number;
   /** The log length when the group was opened. */
@@ -84,6 +99,8 @@ export abstract class EngineCore {
   protected readonly memory = new ArrayBuffer(SLOTS * 8);
   protected readonly slots = new Int32Array(this.memory);
   readonly open = new Map<number, OpenGroup>();
+  /** The native shards of the open groups. */
+  readonly shards = new Map<number, OpenShard>();
   protected readonly forwarders = new Map<number, Forwarder>();
   protected readonly routes = new Map<
     number,
@@ -93,6 +110,7 @@ export abstract class EngineCore {
   private readonly successors = new Map<number, number>();
   /** The keys of each rejection that the JS runtime has not yet acknowledged. */
   protected readonly unheard: ReadonlySet<string>[] = [];
+  /** An empty frame holds back the later ones. */
   protected queue: Buffer[] = [];
   private isWoken = false;
   /** While set, the host pulls events and none are pushed to it. */
@@ -140,8 +158,8 @@ export abstract class EngineCore {
     for (const { wanted } of this.open.values()) for (const answer of wanted.values()) answer(null);
   }
 
-  /** Applies an entry of a native shard. */
-  protected abstract apply(group: number, open: OpenGroup, index: number, entry: Uint8Array): void;
+  /** Applies a shard's part of an entry. */
+  protected abstract apply(shard: OpenShard, index: number, entry: Uint8Array): void;
   /** Ends a closed group's executing commands with an unknown outcome. */
   protected abstract endRuns(group: number): void;
 
@@ -150,6 +168,28 @@ export abstract class EngineCore {
   push(frame: Buffer): void {
     if (!this.isRunning) return;
     this.queue.push(frame);
+    this.wake();
+  }
+
+  /** Delays later events, as if the engine's thread had been descheduled. */
+  private leaveGap(): void {
+    const gap = Buffer.alloc(0);
+    this.queue.push(gap);
+    this.world.time.schedule(this.owner, this.world.time.between(0, PART_GAP.msMax), () => {
+      this.queue = this.queue.filter((frame) => frame !== gap);
+      if (this.isRunning) this.wake();
+    });
+  }
+
+  private forgetEvents(id: number): void {
+    const isStale = (frame: Buffer) =>
+      frame.length > 0 &&
+      frame.readUInt32LE(4 * EVENT.group) === id &&
+      STALE_EVENTS.includes(frame.readUInt32LE(4 * EVENT.type));
+    this.queue = this.queue.filter((frame) => !isStale(frame));
+  }
+
+  private wake(): void {
     if (this.isWoken) return;
     this.isWoken = true;
     this.world.time.schedule(this.owner, this.world.time.between(0, 0.3), () => this.deliver());
@@ -166,7 +206,8 @@ export abstract class EngineCore {
   }
 
   drain(): Buffer | null {
-    const queue = this.queue.splice(0);
+    const gap = this.queue.findIndex(({ length }) => length === 0);
+    const queue = this.queue.splice(0, gap < 0 ? this.queue.length : gap);
     if (queue.length === 0) {
       this.isHeld = false;
       return null;
@@ -219,6 +260,21 @@ export abstract class EngineCore {
     return this.isAwake && this.stores(group) && this.open.get(group)?.bound === true;
   }
 
+  /** The open group with this id, or the one that has this shard. */
+  openOf(id: number): OpenGroup | undefined {
+    return this.open.get(this.shards.get(id)?.group ?? id);
+  }
+
+  shardsOf(group: number): OpenShard[] {
+    return [...this.shards.values()].filter((shard) => shard.group === group);
+  }
+
+  /** The shards of a group that this node could serve as their leader. */
+  servedShards(group: number): number[] {
+    const shards = this.isBound(group) ? this.shardsOf(group) : [];
+    return shards.filter(({ isBound }) => isBound).map(({ id }) => id);
+  }
+
   /** Whether this node leads and has applied all entries of earlier terms. */
   leads(group: SimulatedGroup): boolean {
     const open = this.open.get(group.id);
@@ -226,24 +282,25 @@ export abstract class EngineCore {
   }
 
   knownLeader(group: number): number {
-    return this.open.get(group)?.leader ?? 0;
+    return this.openOf(group)?.leader ?? 0;
   }
 
   /** The node to which commands go first, or 0. */
   presumedLeader(group: number): number {
-    return this.open.has(group) ? this.knownLeader(group) : (this.successors.get(group) ?? 0);
+    return this.openOf(group) ? this.knownLeader(group) : (this.successors.get(group) ?? 0);
   }
 
   /** Asks the members who leads in place of a silent node, as `wait_for_successor` of the engine. */
   findSuccessor(group: number): void {
-    const leader = this.world.groups.get(group)?.leader ?? 0;
+    const leader = this.world.groupOf(group)?.leader ?? 0;
     this.successors.set(group, this.world.engine(leader)?.isAwake ? leader : 0);
   }
 
   othersOf(group: number): readonly number[] {
-    const members = this.disk.stored.has(group)
-      ? (this.world.groups.get(group)?.members ?? [])
-      : (this.elsewhere.get(group) ?? []);
+    const members =
+      this.disk.stored.has(group) || this.shards.has(group)
+        ? (this.world.groups.get(this.shards.get(group)?.group ?? group)?.members ?? [])
+        : (this.elsewhere.get(group) ?? []);
     return members.filter((node) => node !== this.node);
   }
 
@@ -255,7 +312,7 @@ export abstract class EngineCore {
     this.announceLeader(group);
     open.readyAt = group.log.length;
     open.ready = 0;
-    open.time.lead();
+    for (const { time } of this.shardsOf(group.id)) time.lead();
     this.pump(group);
   }
 
@@ -268,7 +325,7 @@ export abstract class EngineCore {
   private tell(group: number, open: OpenGroup, leader: number, term: number): void {
     open.leader = leader;
     open.term = term;
-    if (open.bound || open.shard !== null) this.push(eventFrames.leader(group, leader, term));
+    if (open.bound || open.isNative) this.push(eventFrames.leader(group, leader, term));
   }
 
   /** Other nodes may know from now on that the entry is committed. */
@@ -285,7 +342,7 @@ export abstract class EngineCore {
   /** Schedules delivery of committed entries. */
   pump(group: SimulatedGroup): void {
     const open = this.open.get(group.id);
-    if (open === undefined || !(open.bound || open.shard !== null) || open.pumping) return;
+    if (open === undefined || !(open.bound || open.isNative) || open.pumping) return;
     open.pumping = true;
     const { time, chaos } = this.world;
     const isSlow = time.chance(chaos.slow);
@@ -334,14 +391,26 @@ export abstract class EngineCore {
 
   requestSnapshot(group: SimulatedGroup): void {
     const open = this.open.get(group.id);
-    if (open?.shard != null) {
-      this.keepSnapshot(group.id, { index: open.deliveredIndex, pieces: piecesOf(open.shard) });
+    if (open?.isNative) {
+      this.saveShards(group.id, open);
       return;
     }
     if (open === undefined || !this.isBound(group.id) || open.writing !== null) return;
     const number = this.world.ticket();
     open.writing = { number, index: open.deliveredIndex, pieces: [] };
     this.push(eventFrames.beginSnapshot(group.id, number));
+  }
+
+  /** A shared group sometimes saves only some shards. Its snapshot advances once it has saved all. */
+  private saveShards(id: number, { deliveredIndex: index, isShared }: OpenGroup): void {
+    const { time } = this.world;
+    const stored = this.disk.stored.get(id)!;
+    const isPartial = isShared && time.chance(0.5);
+    const saved = this.shardsOf(id).filter(() => !isPartial || time.chance(0.5));
+    const shards = new Map(saved.map((shard) => [shard.id, shard.save(index)]));
+    this.world.trace("saves", this.node, id, index, ...shards.keys());
+    stored.files = isPartial ? new Map([...(stored.files ?? []), ...shards]) : undefined;
+    if (!isPartial) this.keepSnapshot(id, { index, pieces: [], shards });
   }
 
   /** Stores a snapshot and makes it available to other members. */
@@ -367,48 +436,86 @@ export abstract class EngineCore {
     }
     while (open.deliveredIndex < log.length) {
       const index = ++open.deliveredIndex;
-      const { term, body } = log[index - 1]!;
-      if (open.shard !== null) {
-        if (body !== null) this.apply(id, open, index, body);
-        else if (group.leader === this.node && term === group.term)
-          this.push(events.passedBy(id, index));
-      } else if (body === null) this.push(events.passedBy(id, index));
-      else this.push(eventFrames.entry(id, index, term, body));
+      const entry = log[index - 1]!;
+      const [part] = entry.parts;
+      if (open.isNative) this.applyParts(group, index, entry);
+      else if (part === undefined) this.push(events.passedBy(id, index));
+      else this.push(eventFrames.entry(id, index, entry.term, part.body));
       this.pushDue(open);
     }
     if (open.readyAt > 0 && open.deliveredIndex >= open.readyAt && group.leader === this.node) {
       open.readyAt = 0;
-      if (open.shard !== null) open.time.advanceTo(open.shard.time);
+      for (const shard of this.shardsOf(id)) shard.time.advanceTo(shard.state.time);
       this.push(eventFrames.leaderReady(id, group.term));
     }
   }
 
-  protected install(group: number, open: OpenGroup, { index, pieces }: Snapshot): void {
+  private applyParts(group: SimulatedGroup, index: number, entry: Entry): void {
+    const { term, leader, parts, change } = entry;
+    const isLed = group.leader === this.node && term === group.term;
+    if (change?.descriptor) this.openShard(change.shard, group.id, change.descriptor);
+    else if (change) this.dropShard(this.shards.get(change.shard)!);
+    for (const [at, part] of parts.entries()) {
+      const shard = this.shards.get(part.shard)!;
+      if (at > 0 && isLed && this.world.time.chance(PART_GAP.probability)) this.leaveGap();
+      if (index > shard.loadedAt) this.apply(shard, index, part.body);
+    }
+    if (group.isShared ? leader === this.node : isLed && parts.length === 0)
+      this.push(events.passedBy(group.id, index));
+  }
+
+  /** After a restart, a shard that an entry adds may have a file already. */
+  private openShard(id: number, group: number, descriptor: Uint8Array): OpenShard {
+    const shard = new OpenShard(id, group, descriptor, new GroupTime(this.world.time, this.owner));
+    this.shards.set(id, shard);
+    if (id === group) return shard;
+    const file = this.disk.stored.get(group)?.files?.get(id);
+    if (file !== undefined) shard.load(file);
+    this.elsewhere.delete(id);
+    this.forgetEvents(id);
+    this.push(eventFrames.shardAdded(group, id, descriptor));
+    return shard;
+  }
+
+  private closeShard(shard: OpenShard): void {
+    this.shards.delete(shard.id);
+    this.abandonProposals(shard, Number.POSITIVE_INFINITY);
+    this.endRuns(shard.id);
+    if (shard.id !== shard.group) this.forwarders.get(shard.id)?.end();
+  }
+
+  private dropShard(shard: OpenShard): void {
+    this.closeShard(shard);
+    this.push(eventFrames.shardRemoved(shard.group, shard.id));
+  }
+
+  protected install(group: number, open: OpenGroup, snapshot: Snapshot): void {
+    const { index, pieces, shards } = snapshot;
     open.writing = null;
-    if (open.shard === null) {
+    if (shards === undefined) {
       this.push(eventFrames.installSnapshot(group));
       for (const piece of pieces) this.push(eventFrames.snapshotChunk(group, piece));
       this.push(eventFrames.snapshotInstalled(group));
     } else {
-      open.shard.restore(index, pieces as Buffer[]);
-      this.abandonProposals(group, open, index);
+      for (const shard of this.shardsOf(group)) if (!shards.has(shard.id)) this.dropShard(shard);
+      for (const [id, file] of shards) {
+        const shard = this.shards.get(id) ?? this.openShard(id, group, file.descriptor);
+        shard.load(file);
+        this.abandonProposals(shard, index);
+      }
     }
     open.deliveredIndex = index;
     this.pushDue(open);
     const stored = this.disk.stored.get(group);
-    if (stored !== undefined) stored.snapshot = { index, pieces };
+    if (stored !== undefined) stored.snapshot = snapshot;
   }
 
   /** Reports an unknown outcome for this node's proposals up to `index`. */
-  protected abandonProposals(
-    group: number,
-    { proposals: authors }: OpenGroup,
-    index: number,
-  ): void {
-    for (const [at, { number }] of authors) {
+  private abandonProposals({ id, proposals }: OpenShard, index: number): void {
+    for (const [at, { number }] of proposals) {
       if (at > index) continue;
-      authors.delete(at);
-      this.push(eventFrames.notTaken(group, number, true));
+      proposals.delete(at);
+      this.push(eventFrames.notTaken(id, number, true));
     }
   }
 
@@ -427,16 +534,18 @@ export abstract class EngineCore {
   protected opened(group: number, bound: boolean): OpenGroup {
     const known = this.open.get(group);
     if (known !== undefined) this.closeHere(group);
-    const kept = nativeSettings(this.disk.stored.get(group)?.descriptor);
+    const { descriptor } = this.disk.stored.get(group)!;
     const open: OpenGroup = {
-      ...{ shard: kept && createStandaloneShard(kept), proposals: new Map() },
-      time: new GroupTime(this.world.time, this.owner),
+      isNative: shardPrefixLength(descriptor) > 0,
+      isShared: descriptor[0] === SHARED_PREFIX[0],
       ...{ slot: known?.slot ?? this.nextSlot++, bound, deliveredIndex: 0, pumping: false },
       ...{ leader: known?.leader ?? 0, term: 0, ready: 0, readyAt: 0, deferred: [], writing: null },
       wanted: new Map(),
       openedAt: this.world.groups.get(group)?.log.length ?? 0,
     };
     this.open.set(group, open);
+    if (open.isShared) this.forgetEvents(group);
+    else if (open.isNative) this.openShard(group, group, descriptor);
     this.firstReplicaAt = Math.min(this.firstReplicaAt, this.world.time.now);
     // Delivered with the next event.
     if (bound) this.queue.push(events.bound(group));
@@ -444,10 +553,8 @@ export abstract class EngineCore {
   }
 
   protected closeHere(group: number): void {
-    const open = this.open.get(group);
     this.open.delete(group);
-    if (open !== undefined) this.abandonProposals(group, open, Number.POSITIVE_INFINITY);
-    this.endRuns(group);
+    for (const shard of this.shardsOf(group)) this.closeShard(shard);
   }
 
   protected drop(group: number): void {
@@ -485,20 +592,4 @@ export abstract class EngineCore {
 /** Identifies a command's key regardless of its route. */
 function keyOf({ group, key }: SubmittedRecord): string {
   return key.length > 0 ? Buffer.from(key).toString("latin1") : `group ${group}`;
-}
-
-/** The native shard settings in a descriptor, or `null` if the state lives in JavaScript. */
-export function nativeSettings(descriptor: Uint8Array | undefined): NativeShardSettings | null {
-  const length = descriptor === undefined ? 0 : shardPrefixLength(descriptor);
-  if (descriptor === undefined || length === 0) return null;
-  const own = decodeValue(descriptor.subarray(length));
-  return (own as { readonly settings: { readonly kept: NativeShardSettings } }).settings.kept;
-}
-
-/** A shard's state, as the pieces of a snapshot. */
-export function piecesOf(shard: StandaloneShard): Uint8Array[] {
-  const state = shard.state();
-  const pieces: Uint8Array[] = [];
-  for (let piece = state.next(); piece !== null; piece = state.next()) pieces.push(piece);
-  return pieces;
 }

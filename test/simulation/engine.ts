@@ -17,19 +17,21 @@ import { events } from "../unit/replica/host/support.ts";
 import type { OpenGroup } from "./engine-core.ts";
 import { CommandLogForwarder, type Forwarder } from "./forwarder.ts";
 import { eventFrames, recordsOf, type SubmittedRecord, setHash } from "./frames.ts";
-import { SimulatedGroup } from "./group.ts";
+import { type Outcome, type ShardChange, SimulatedGroup } from "./group.ts";
 import { NativeForwarder } from "./native-forwarder.ts";
 import { ViewEngine } from "./views.ts";
 
 const ROUND_WAIT_MS_MAX = 10;
+/** How long a change of a group's shards is waited for, as `MEMBERSHIP_WAIT` of the engine. */
+const CHANGE_WAIT_MS = 10_000;
 
 const refusal = (code: "NO_LEADER" | "NOT_FOUND" | "TIMEOUT", message: string) =>
   new RaftKVError(code, message, { outcome: code === "TIMEOUT" ? "unknown" : "not applied" });
 
 /** Implements the engine's interface and event encoding over simulated groups and links. */
 export class SimulatedEngine extends ViewEngine implements NativeEngine {
-  /** The groups whose batches wait for a round. */
-  private readonly held = new Set<number>();
+  /** By group, the shards whose batches wait for its round. */
+  private readonly held = new Map<number, Set<number>>();
 
   identity(): Identity {
     const { cluster, node, incarnation } = this.disk;
@@ -64,12 +66,14 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
 
   /** A group must exist before the kind of its forwarder can be chosen. */
   private knows(group: number): boolean {
-    const isMade = this.forwarders.has(group) || this.world.groups.has(group);
-    return isMade && (this.disk.stored.has(group) || this.elsewhere.has(group));
+    const isMade = this.forwarders.has(group) || this.world.groupOf(group) !== undefined;
+    return (
+      isMade && (this.disk.stored.has(group) || this.shards.has(group) || this.elsewhere.has(group))
+    );
   }
 
   private createForwarder(group: number): Forwarder {
-    const isNative = this.world.groups.get(group)?.isNative === true;
+    const isNative = this.world.groupOf(group)?.isNative === true;
     return isNative ? new NativeForwarder(this, group) : new CommandLogForwarder(this, group);
   }
 
@@ -176,17 +180,66 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
   async openUnbound(group: number): Promise<number> {
     this.mustStore(group);
     const open = this.opened(group, false);
-    if (open.shard !== null) this.begin(group, open);
+    if (open.isNative) this.begin(group, open);
     return open.slot;
   }
 
   async bindGroup(id: number): Promise<number> {
     await this.delay(0.2, 3);
     this.mustStore(id);
+    const open = this.open.get(id);
+    if (open?.isShared && this.bindInPlace(id, open)) return open.slot;
+    return this.reopenBound(id);
+  }
+
+  /** A follower of a shared group has missed no events, and so keeps running. */
+  private bindInPlace(id: number, open: OpenGroup): boolean {
+    const group = this.world.groups.get(id);
+    const follows = open.leader !== this.node && group?.voters.join() !== `${this.node}`;
+    if (!open.bound && !follows) return false;
+    this.push(events.bound(id));
+    if (!open.bound && open.leader !== 0) this.push(eventFrames.leader(id, open.leader, open.term));
+    open.bound = true;
+    return true;
+  }
+
+  private async reopenBound(id: number): Promise<number> {
     const open = this.opened(id, true);
     this.begin(id, open);
     await this.delay(0, 2);
     return open.slot;
+  }
+
+  bindShard(id: number): void {
+    const shard = this.shards.get(id);
+    if (shard === undefined) throw refusal("NOT_FOUND", `shard ${id} is not here`);
+    this.push(events.bound(id));
+    shard.isBound = true;
+  }
+
+  async addShard(group: number, shard: number, descriptor: Uint8Array): Promise<void> {
+    await this.changeShards(group, { shard, descriptor });
+    if (!this.shards.has(shard)) throw refusal("NOT_FOUND", `shard ${shard} was removed`);
+  }
+
+  removeShard(group: number, shard: number): Promise<void> {
+    return this.changeShards(group, { shard, descriptor: null });
+  }
+
+  /** Resolves once this node has applied the change. */
+  private async changeShards(id: number, change: ShardChange): Promise<void> {
+    await this.delay(0.2, 3);
+    const [group, open] = [this.groupHere(id), this.open.get(id)];
+    const lost = () => refusal("NO_LEADER", `this node does not lead group ${id}`);
+    if (group.leader !== this.node || open === undefined) throw lost();
+    const settled: { outcome?: Outcome; index: number } = { index: Number.POSITIVE_INFINITY };
+    group.appendChange(change, (outcome, index) => Object.assign(settled, { outcome, index }));
+    for (const end = this.world.time.now + CHANGE_WAIT_MS; this.world.time.now < end;) {
+      await this.delay(1, 8);
+      if (this.open.get(id) !== open || (settled.outcome ?? "applied") !== "applied") throw lost();
+      if (open.deliveredIndex >= settled.index) return;
+    }
+    throw refusal("TIMEOUT", `no quorum of group ${id} answers`);
   }
 
   /** Resumes from the stored state. */
@@ -211,9 +264,10 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
     this.disk.gone.add(group);
   }
 
-  async groupStatus(id: number): Promise<GroupStatus> {
+  async groupStatus(asked: number): Promise<GroupStatus> {
     await this.delay(0, 0.5);
-    const group = this.groupHere(id);
+    const group = this.groupHere(asked);
+    const { id } = group;
     const isLeader = group.leader === this.node;
     const matching = (node: number): number | null => {
       const engine = this.world.engine(node);
@@ -232,7 +286,7 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
       voterSets: [group.voters],
       lastIndex: group.log.length + (isLeader ? group.uncommitted : 0),
       lastTerm: group.log.at(-1)?.term ?? 0,
-      bound: this.isBound(id),
+      bound: this.isBound(id) && this.shards.get(asked)?.isBound !== false,
       members: [...group.voters.map(member(true)), ...group.learners.map(member(false))],
     };
   }
@@ -287,24 +341,26 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
     await this.delay(0.5, 5);
     const group = this.led(id);
     // A leader without the module may transfer to any voter.
-    const transferees = this.isBound(id) && !abandons ? group.boundVoters : group.candidates;
+    const transferees = this.isBound(group.id) && !abandons ? group.boundVoters : group.candidates;
     if (!transferees.includes(to)) throw refusal("NO_LEADER", "it cannot lead");
     group.depose(true, to);
     await this.delay(2, 10);
   }
 
   async readIndex(id: number, number: number): Promise<void> {
-    const begun = this.world.groups.get(id);
+    const begun = this.world.groupOf(id);
     const term = begun?.term;
     await this.delay(0.5, 4);
     const group = this.led(id);
     if (!group.hasMajority || group.term !== term) throw refusal("NO_LEADER", "nobody confirms it");
-    const open = this.open.get(id)!;
+    const open = this.open.get(group.id)!;
     this.pushAfter(open, group.log.length, events.readReady(id, number));
   }
 
   async setRemoteMembers(group: number, members: readonly MemberAddress[]): Promise<void> {
     await this.delay(0, 1);
+    if ((this.shards.get(group)?.group ?? group) !== group)
+      throw new RaftKVError("ALREADY_ADDED", `shard ${group} is here`);
     if (members.length === 0) this.elsewhere.delete(group);
     else
       this.elsewhere.set(
@@ -426,13 +482,15 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
     return false;
   }
 
-  holdUntilRound(group: number): false {
-    if (this.held.has(group)) return false;
-    this.held.add(group);
+  holdUntilRound(shard: number): false {
+    const group = this.shards.get(shard)?.group ?? shard;
+    const isScheduled = this.held.has(group);
+    const shards = this.held.getOrInsert(group, new Set()).add(shard);
+    if (isScheduled) return false;
     const { time } = this.world;
     time.schedule(this.owner, time.between(0, ROUND_WAIT_MS_MAX), () => {
       this.held.delete(group);
-      this.push(eventFrames.roundDue(group));
+      for (const id of shards) this.push(eventFrames.roundDue(id));
     });
     return false;
   }
@@ -482,7 +540,9 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
     if (!this.disk.stored.has(group)) throw refusal("NOT_FOUND", `group ${group} is not here`);
   }
 
-  private groupHere(id: number): SimulatedGroup {
+  /** Looks up a group by its id or that of one of its shards. */
+  private groupHere(asked: number): SimulatedGroup {
+    const id = this.shards.get(asked)?.group ?? asked;
     this.mustStore(id);
     const group = this.world.groups.get(id);
     if (group === undefined) throw refusal("NOT_FOUND", `group ${id} is nowhere`);
@@ -491,7 +551,7 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
 
   private led(id: number): SimulatedGroup {
     const group = this.groupHere(id);
-    const isUnbound = group.leader === this.node && this.open.get(id)?.bound === false;
+    const isUnbound = group.leader === this.node && this.open.get(group.id)?.bound === false;
     if (!this.leads(group) && !isUnbound)
       throw refusal("NO_LEADER", `this node does not lead group ${id}`);
     return group;

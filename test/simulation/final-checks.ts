@@ -142,8 +142,8 @@ function checkNativeShards({ world, oracle }: RunRecord, values: Map<string, Ids
     throw new Error(`queries of ${key} do not find what is committed`);
   }
   for (const { group, shard } of kept.values()) {
-    for (const { node, open } of world.running) {
-      const found = open.get(group)?.shard;
+    for (const { node, shards } of world.running) {
+      const found = shards.get(group)?.state;
       if (found != null) checkEqualState(shard, found, `group ${group} on node ${node}`);
     }
   }

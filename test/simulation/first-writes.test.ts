@@ -86,7 +86,7 @@ class Member {
   /** The actual number of voters of each group. */
   voters(): number[] {
     const groups = this.lifecycle.core().fleet.groups.values();
-    return groups.map(({ id }) => this.world.groups.get(id)?.voters.length ?? 0);
+    return groups.map(({ id }) => this.world.groupOf(id)?.voters.length ?? 0);
   }
 }
 

@@ -104,6 +104,9 @@ export const eventFrames = {
   memberWanted: (group: number, descriptor: Uint8Array) =>
     event(EVENT_TYPE.memberWanted, group, [descriptor.length], descriptor),
   memberRemoved: (group: number) => event(EVENT_TYPE.memberRemoved, group, []),
+  shardAdded: (group: number, shard: number, descriptor: Uint8Array) =>
+    event(EVENT_TYPE.shardAdded, group, [shard, descriptor.length], descriptor),
+  shardRemoved: (group: number, shard: number) => event(EVENT_TYPE.shardRemoved, group, [shard]),
   peerChanged: (node: number, state: number, incarnation: number) =>
     event(EVENT_TYPE.peerChanged, 0, [...long(node), state, incarnation]),
   call: (ticket: number, from: Caller, isMember: boolean, body: Uint8Array) =>

@@ -1,27 +1,59 @@
 /** A model of a Raft group without Raft's messages. */
-import { shardPrefixLength } from "../../ts/replica/addon/shard-descriptor.ts";
+import { SHARED_PREFIX, shardPrefixLength } from "../../ts/replica/addon/shard-descriptor.ts";
 import { stamped } from "./frames.ts";
 import type { World } from "./world.ts";
 
 /** The outcome of an appended entry. "lost" means that it is in no log. */
 export type Outcome = "applied" | "lost" | "unknown";
 
-/** A committed entry; without a body it is a leader's first. */
+/** One shard's share of an entry. */
+export interface Part {
+  readonly shard: number;
+  readonly body: Uint8Array;
+}
+
+/** Adds a shard to a shared group or, without a descriptor, removes it. */
+export interface ShardChange {
+  readonly shard: number;
+  readonly descriptor: Uint8Array | null;
+}
+
+/**
+ * A committed entry. A leader's first has no parts. Unless the group is shared, any other has one,
+ * under the group's id.
+ */
 export interface Entry {
   readonly term: number;
-  readonly body: Uint8Array | null;
+  readonly leader: number;
+  readonly parts: readonly Part[];
+  readonly change?: ShardChange | undefined;
 }
+
+type Done = (outcome: Outcome, index: number) => void;
 
 interface Appended extends Entry {
-  readonly done: (outcome: Outcome, index: number) => void;
+  readonly parts: Part[];
+  /** One for each part, or for the change. */
+  readonly done: Done[];
+  readonly appendedAt: number;
 }
 
-/** A state machine's serialized state after the entry at `index`. */
-export interface Snapshot {
+/** A native shard's serialized state after the entry at `index`. */
+export interface ShardFile {
+  readonly descriptor: Uint8Array;
   readonly index: number;
   readonly pieces: readonly Uint8Array[];
 }
 
+/** The state after the entry at `index`: a state machine's pieces, or a file per native shard. */
+export interface Snapshot {
+  readonly index: number;
+  readonly pieces: readonly Uint8Array[];
+  readonly shards?: ReadonlyMap<number, ShardFile>;
+}
+
+/** How long an entry of a shared group takes the parts of further shards. */
+const ROUND_MS = 1;
 const LEASE_MS = 120;
 /** How often a leader without the module polls for a voter that has it. */
 const TRANSFEREE_POLL_MS = 500;
@@ -39,8 +71,13 @@ const UNBOUND_ELECTED = 0.1;
 export class SimulatedGroup {
   readonly id: number;
   readonly descriptor: Uint8Array;
-  /** Whether this is a native shard. */
+  /** Whether the engine applies the log: this is a native shard or a shared group. */
   readonly isNative: boolean;
+  readonly isShared: boolean;
+  /** The descriptors of a shared group's shards, as of its last committed entry. */
+  readonly shards = new Map<number, Uint8Array>();
+  /** The shards that it has removed, which no entry brings back. */
+  readonly tombstones = new Set<number>();
   /** Entry `index` is at position `index - 1`. */
   readonly log: Entry[] = [];
   voters: number[];
@@ -62,6 +99,7 @@ export class SimulatedGroup {
     this.id = id;
     this.descriptor = descriptor;
     this.isNative = shardPrefixLength(descriptor) > 0;
+    this.isShared = descriptor[0] === SHARED_PREFIX[0];
     this.voters = [...voters];
     this.elect(world.time.between(5, 40));
   }
@@ -115,13 +153,34 @@ export class SimulatedGroup {
     return this.leaseUntil;
   }
 
-  /** The leader appends an entry. */
-  append(body: Uint8Array, done: Appended["done"]): void {
+  /** The leader appends an entry, or adds a part to the last one. A shard has one part per entry. */
+  append(bytes: Uint8Array, done: Done, shard = this.id): void {
+    const part = { shard, body: this.isNative ? bytes : this.stamped(bytes) };
+    const last = this.appended.at(-1);
+    const isOpen =
+      last?.term === this.term &&
+      last.change === undefined &&
+      this.world.time.now - last.appendedAt <= ROUND_MS &&
+      last.parts.every((it) => it.shard !== shard);
+    if (!isOpen) this.appendEntry([part], done);
+    else {
+      last.parts.push(part);
+      last.done.push(done);
+    }
+  }
+
+  /** The leader appends an entry that adds or removes a shard. */
+  appendChange(change: ShardChange, done: Done): void {
+    this.appendEntry([], done, change);
+  }
+
+  private appendEntry(parts: Part[], done: Done, change?: ShardChange): void {
     if (this.removed) {
       done("lost", 0);
       return;
     }
-    this.appended.push({ term: this.term, body: this.isNative ? body : this.stamped(body), done });
+    const { term, leader, world } = this;
+    this.appended.push({ term, leader, parts, change, done: [done], appendedAt: world.time.now });
     this.commitSoon();
   }
 
@@ -145,7 +204,7 @@ export class SimulatedGroup {
   /** Called when the last replica is gone. Uncommitted entries get an unknown outcome. */
   end(): void {
     this.removed = true;
-    for (const { done } of this.appended.splice(0)) done("unknown", 0);
+    for (const done of this.appended.splice(0).flatMap((it) => it.done)) done("unknown", 0);
   }
 
   /** Schedules an election after at least `delay` milliseconds. */
@@ -174,13 +233,26 @@ export class SimulatedGroup {
     return world.time.pick(isAny ? candidates : boundVoters);
   }
 
-  /** Transfers leadership from a node without the module to a voter that has it. */
+  /** The bound voters that are preferred to the leader: it is unbound, or they serve more shards. */
+  private betterLeaders(): number[] {
+    const { boundVoters, leader, world } = this;
+    if (!boundVoters.includes(leader)) return boundVoters;
+    const served = (node: number) => new Set(world.engine(node)?.servedShards(this.id));
+    const own = served(leader);
+    if (own.size >= this.shards.size) return [];
+    return boundVoters.filter(
+      (node) => served(node).size > own.size && own.isSubsetOf(served(node)),
+    );
+  }
+
+  /** Transfers leadership from a node that lacks modules to a voter that has more. */
   private seekTransferee(): void {
     const { term, world } = this;
     world.time.schedule(undefined, world.time.between(0, TRANSFEREE_POLL_MS), () => {
       if (this.term !== term || this.leader === 0 || this.removed) return;
-      if (this.boundVoters.length === 0) this.seekTransferee();
-      else this.depose(true, world.time.pick(this.boundVoters));
+      const better = this.betterLeaders();
+      if (better.length === 0) this.seekTransferee();
+      else this.depose(true, world.time.pick(better));
     });
   }
 
@@ -189,10 +261,10 @@ export class SimulatedGroup {
     this.settleAppended();
     this.term++;
     this.leader = node;
-    this.push({ term: this.term, body: null });
+    this.push({ term: this.term, leader: node, parts: [] });
     this.world.trace("leads", node, this.id);
     this.world.engine(node)?.becomeLeader(this);
-    if (!this.boundVoters.includes(node)) this.seekTransferee();
+    if (this.isShared || !this.boundVoters.includes(node)) this.seekTransferee();
     for (const member of this.members) {
       const { term } = this;
       const engine = this.world.engine(member);
@@ -210,13 +282,37 @@ export class SimulatedGroup {
     this.appended = [];
     const kept = Math.floor(time.random() * (appended.length + 1));
     const isKnown = time.chance(0.5);
-    appended.forEach(({ term, body, done }, at) => {
-      if (at >= kept) done(isKnown ? "lost" : "unknown", 0);
-      else {
-        const index = this.push({ term, body });
-        done(isKnown ? "applied" : "unknown", index);
-      }
+    for (const [at, entry] of appended.entries()) {
+      if (at < kept) this.commit(entry, isKnown);
+      else for (const done of entry.done) done(isKnown ? "lost" : "unknown", 0);
+    }
+  }
+
+  /** An entry has no effect on a shard that the group does not have. */
+  private commit({ term, leader, parts, change, done }: Appended, isKnown: boolean): void {
+    const isLive = ({ shard }: Part) => !this.isShared || this.shards.has(shard);
+    const index = this.push({
+      ...{ term, leader, parts: parts.filter(isLive) },
+      change: change && this.applyChange(change),
     });
+    for (const [at, tell] of done.entries()) {
+      const hasEffect = change !== undefined || isLive(parts[at]!);
+      tell(isKnown ? (hasEffect ? "applied" : "lost") : "unknown", index);
+    }
+  }
+
+  /** Returns the change if it has an effect. */
+  private applyChange(change: ShardChange): ShardChange | undefined {
+    const { shard, descriptor } = change;
+    if (descriptor === null) {
+      this.tombstones.add(shard);
+      if (!this.shards.delete(shard)) return undefined;
+    } else {
+      if (this.tombstones.has(shard) || this.shards.has(shard)) return undefined;
+      this.shards.set(shard, descriptor);
+    }
+    this.world.trace(descriptor === null ? "removes shard" : "adds shard", this.id, shard);
+    return change;
   }
 
   private commitSoon(): void {
@@ -233,7 +329,7 @@ export class SimulatedGroup {
       }
       const { appended } = this;
       this.appended = [];
-      for (const { done, ...entry } of appended) done("applied", this.push(entry));
+      for (const entry of appended) this.commit(entry, true);
       for (const member of this.members) this.world.engine(member)?.pump(this);
     });
   }

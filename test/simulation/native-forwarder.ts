@@ -6,7 +6,6 @@ import type { Result } from "../../ts/replica/machine/machine.ts";
 import { isFinal } from "../../ts/replica/machine/sessions.ts";
 import { FORWARD_ATTEMPTS_MAX, type Forwarder, HELLO_WAIT_MS, SILENT_MS } from "./forwarder.ts";
 import { batchOf, entryOf, type SubmittedRecord } from "./frames.ts";
-import type { SimulatedGroup } from "./group.ts";
 import type { NativeShardEngine, RunResult } from "./native-shard-engine.ts";
 
 /** These mirror the engine's limits. */
@@ -133,8 +132,8 @@ export class NativeForwarder implements Forwarder {
     };
     const requests = flight.records.map(({ request }) => request);
     this.world.trace("sends", this.engine.node, this.group, this.last, follows, ...requests);
-    const group = this.world.groups.get(this.group);
-    if (group !== undefined && this.engine.runsCommandsOf(group)) {
+    const { group } = this;
+    if (this.engine.runsCommandsOf(group)) {
       const { entry } = flight;
       this.engine.run(group, entry, flight.follows, false, (ran) => this.settle(flight, ran));
     } else {
@@ -184,7 +183,7 @@ export class NativeForwarder implements Forwarder {
     const { engine, world } = this;
     const { time, chaos } = world;
     const there = world.engine(to) as NativeShardEngine | undefined;
-    const group = world.groups.get(this.group);
+    const { group } = this;
     if (there !== undefined && !there.isAwake) {
       // The outcome is unknown, unless the peer never responded to this process.
       const isKnown = engine.openedAt < there.haltedAt;
@@ -193,7 +192,7 @@ export class NativeForwarder implements Forwarder {
       this.answer(flight, isKnown ? UNKNOWN : NOT_RUN, wait, wait);
       return;
     }
-    if (there === undefined || group === undefined || !there.runsCommandsOf(group)) {
+    if (there === undefined || !there.runsCommandsOf(group)) {
       const leaderHint = there?.knownLeader(this.group) ?? 0;
       if (attempt >= FORWARD_ATTEMPTS_MAX) this.answer(flight, NOT_RUN);
       else {
@@ -243,15 +242,12 @@ export class NativeForwarder implements Forwarder {
     const { time } = this.world;
     time.schedule(undefined, time.between(1, most), () => {
       if (flight.isRejected) return;
-      const group = this.world.groups.get(this.group);
-      const leader = this.leaderOf(group);
-      if (group !== undefined) leader?.run(group, entry, follows, true, () => undefined);
+      const { world, group } = this;
+      const leader = world.engine(world.groupOf(group)?.leader ?? 0) as
+        | NativeShardEngine
+        | undefined;
+      if (leader?.runsCommandsOf(group)) leader.run(group, entry, follows, true, () => undefined);
     });
-  }
-
-  private leaderOf(group: SimulatedGroup | undefined): NativeShardEngine | undefined {
-    const leader = group && (this.world.engine(group.leader) as NativeShardEngine | undefined);
-    return leader?.runsCommandsOf(group as SimulatedGroup) ? leader : undefined;
   }
 
   private refuse(

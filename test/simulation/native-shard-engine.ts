@@ -15,9 +15,10 @@ import type {
 import { RUN_OUTCOME } from "../../ts/replica/addon/frames.ts";
 import type { Page } from "../../ts/replica/addon/pages.ts";
 import type { StandaloneShard } from "../../ts/replica/addon/standalone-shard.ts";
-import { EngineCore, type OpenGroup } from "./engine-core.ts";
+import { EngineCore } from "./engine-core.ts";
 import { eventFrames, stamped } from "./frames.ts";
-import type { SimulatedGroup } from "./group.ts";
+import type { Outcome } from "./group.ts";
+import type { OpenShard } from "./open-shard.ts";
 
 /** How long a deposed leader may still believe that it leads. */
 const STALE_LEADER_MS_MAX = 30;
@@ -56,23 +57,23 @@ export class NativeShardEngine extends EngineCore {
   private readonly runs = new Map<number, Run>();
 
   /** Whether this node believes that it leads the shard. */
-  runsCommandsOf(group: SimulatedGroup): boolean {
-    return this.isAwake && this.open.has(group.id) && this.knownLeader(group.id) === this.node;
+  runsCommandsOf(shard: number): boolean {
+    return this.isAwake && this.shards.has(shard) && this.knownLeader(shard) === this.node;
   }
 
   /** Passes commands to the JS runtime. `follows` is the sender's preceding batch, or 0. */
   run(
-    group: SimulatedGroup,
+    group: number,
     entry: Uint8Array,
     follows: number,
     wantsResults: boolean,
     over: Run["over"],
   ): void {
     const ticket = this.world.ticket();
-    const bytes = stamped(entry, this.groupTime(group.id), this.world.time.random());
-    this.runs.set(ticket, { group: group.id, over });
-    this.world.trace("is to run", this.node, group.id, ticket, follows);
-    this.push(eventFrames.run(group.id, { ticket, follows, wantsResults }, bytes));
+    const bytes = stamped(entry, this.groupTime(group), this.world.time.random());
+    this.runs.set(ticket, { group, over });
+    this.world.trace("is to run", this.node, group, ticket, follows);
+    this.push(eventFrames.run(group, { ticket, follows, wantsResults }, bytes));
   }
 
   completeRun(ticket: number, outcome: number, results: Uint8Array): boolean {
@@ -103,21 +104,22 @@ export class NativeShardEngine extends EngineCore {
     byteLength: number,
     replies?: Uint8Array | null,
   ): void {
-    const open = this.open.get(id);
-    const group = this.world.groups.get(id);
+    const [shard, open] = [this.shards.get(id), this.openOf(id)];
+    const group = this.world.groups.get(shard?.group ?? id);
     const { time } = this.world;
-    if (open === undefined || group?.leader !== this.node || open.ready !== group.term) {
+    if (shard === undefined || group?.leader !== this.node || open?.ready !== group.term) {
       // A deposed leader's proposal never commits, even if it has been elected again.
       const wait = open === undefined ? 0 : time.between(0, STALE_LEADER_MS_MAX);
       time.schedule(this.owner, wait, () => this.push(eventFrames.notTaken(id, number, false)));
       return;
     }
-    group.append(entry.slice(0, byteLength), (outcome, index) => {
+    const done = (outcome: Outcome, index: number) => {
       const isToCome =
-        outcome === "applied" && this.open.get(id) === open && open.deliveredIndex < index;
-      if (isToCome) open.proposals.set(index, { number, replies: replies ?? NOTHING });
+        outcome === "applied" && this.shards.get(id) === shard && open.deliveredIndex < index;
+      if (isToCome) shard.proposals.set(index, { number, replies: replies ?? NOTHING });
       else this.push(eventFrames.notTaken(id, number, outcome !== "lost"));
-    });
+    };
+    group.append(entry.slice(0, byteLength), done, id);
   }
 
   findRecord(group: number, key: Uint8Array): Buffer | null {
@@ -196,11 +198,11 @@ export class NativeShardEngine extends EngineCore {
   }
 
   groupTime(group: number): number {
-    return this.open.get(group)?.time.now ?? 0;
+    return this.shards.get(group)?.time.now ?? 0;
   }
 
   resumeTimeFrom(group: number, time: number): void {
-    this.open.get(group)?.time.advanceTo(time);
+    this.shards.get(group)?.time.advanceTo(time);
   }
 
   trackRecord(key: Uint8Array): TrackedRecord {
@@ -268,13 +270,13 @@ export class NativeShardEngine extends EngineCore {
   }
 
   isCurrent(group: number): boolean {
-    const open = this.open.get(group);
+    const open = this.openOf(group);
     return open !== undefined && open.deliveredIndex >= open.openedAt;
   }
 
   async waitForChanges(group: number, after: number, wait: number): Promise<boolean> {
     const { time } = this.world;
-    for (const end = time.now + wait; time.now < end && this.open.has(group);) {
+    for (const end = time.now + wait; time.now < end && this.shards.has(group);) {
       // The resume index is at offset 1.
       if ((this.changes(group, after, 0, 0)?.readDoubleLE(1) ?? after) > after) return true;
       await time.pause(this.owner, time.between(1, LOOKUP_MS_MAX));
@@ -321,11 +323,11 @@ export class NativeShardEngine extends EngineCore {
 
   async shardChecksum(group: number, index: number): Promise<string | null> {
     const { time } = this.world;
-    for (const end = time.now + 5_000; time.now < end && this.open.has(group);) {
-      if ((this.open.get(group)?.deliveredIndex ?? 0) >= index) break;
+    for (const end = time.now + 5_000; time.now < end && this.shards.has(group);) {
+      if ((this.openOf(group)?.deliveredIndex ?? 0) >= index) break;
       await time.pause(this.owner, 10);
     }
-    return this.open.get(group)?.shard?.checksumAt(index) ?? null;
+    return this.shards.get(group)?.state.checksumAt(index) ?? null;
   }
 
   damaged(): null {
@@ -375,24 +377,24 @@ export class NativeShardEngine extends EngineCore {
 
   /** Returns a shard's state, sometimes applying more entries first. */
   private shard(id: number): StandaloneShard | null {
-    const open = this.open.get(id);
-    const group = this.world.groups.get(id);
-    if (open?.shard == null) return null;
+    const shard = this.shards.get(id);
+    if (shard === undefined) return null;
+    const group = this.world.groups.get(shard.group);
     if (group !== undefined && this.world.time.chance(APPLY_PROBABILITY))
-      this.deliverEntries(group, open);
-    return open.shard;
+      this.deliverEntries(group, this.open.get(shard.group)!);
+    return this.shards.get(id)?.state ?? null;
   }
 
-  /** Applies an entry and reports the result if this node proposed it. */
-  protected override apply(group: number, open: OpenGroup, index: number, entry: Uint8Array): void {
-    const shard = open.shard as StandaloneShard;
-    const { changes } = shard.info();
-    const told = shard.apply(index, entry);
-    const proposal = open.proposals.get(index);
-    open.proposals.delete(index);
+  /** Applies a part and reports the result if this node proposed it. */
+  protected override apply(shard: OpenShard, index: number, entry: Uint8Array): void {
+    const { id, state, proposals } = shard;
+    const { changes } = state.info();
+    const told = state.apply(index, entry);
+    const proposal = proposals.get(index);
+    proposals.delete(index);
     if (proposal === undefined) return;
-    this.push(eventFrames.taken(group, { number: proposal.number, index, since: changes }, told));
-    if (told.length === 0) this.reply(group, index, Buffer.from(proposal.replies));
+    this.push(eventFrames.taken(id, { number: proposal.number, index, since: changes }, told));
+    if (told.length === 0) this.reply(shard.group, index, Buffer.from(proposal.replies));
   }
 
   /** Sends the replies of an accepted entry before the JS runtime knows of it. */

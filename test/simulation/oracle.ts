@@ -27,13 +27,13 @@ import { statusOf } from "../../ts/shard/leader/shard-status.ts";
 import type { HashRange } from "../../ts/shard/protocol/status.ts";
 import { KEYSPACE } from "./calls.ts";
 import { eventFrames } from "./frames.ts";
-import type { Entry, SimulatedGroup } from "./group.ts";
 import { Histories } from "./invariants/histories.ts";
 import type { Owner } from "./invariants/one-owner.ts";
 import type { ExecutionChecker } from "./invariants/serial-execution.ts";
 import { Times } from "./invariants/time.ts";
 import { NativeShardOracle } from "./native-shard-oracle.ts";
 import { GROUP } from "./workloads/random.ts";
+import type { Committed, Machine } from "./world.ts";
 
 interface Descriptor {
   readonly name: string;
@@ -108,7 +108,7 @@ export class Oracle {
   }
 
   /** Applies an entry and returns whether range ownership may have changed. */
-  apply(group: SimulatedGroup, index: number, { term, body }: Entry): boolean {
+  apply(group: Machine, index: number, { term, body }: Committed): boolean {
     if (group.isNative) return body !== null && this.applyNative(group, index, body);
     const replica = this.replicas.get(group.id) ?? this.attach(group);
     if (replica === undefined) return false;
@@ -124,7 +124,7 @@ export class Oracle {
     return isNew;
   }
 
-  private applyNative(group: SimulatedGroup, index: number, body: Uint8Array): boolean {
+  private applyNative(group: Machine, index: number, body: Uint8Array): boolean {
     const known = this.kept.get(group.id);
     if (known !== undefined) return known.apply(index, body);
     const { kept } = descriptorOf(group).settings;
@@ -151,7 +151,7 @@ export class Oracle {
     this.replicas.delete(group);
   }
 
-  private attach(group: SimulatedGroup): Replica | undefined {
+  private attach(group: Machine): Replica | undefined {
     const { id } = group;
     const { name } = descriptorOf(group);
     const sessions = new Sessions();
@@ -180,7 +180,7 @@ export class Oracle {
   }
 }
 
-function descriptorOf({ descriptor }: SimulatedGroup): Descriptor {
+function descriptorOf({ descriptor }: Machine): Descriptor {
   return decodeValue(descriptor.subarray(shardPrefixLength(descriptor))) as Descriptor;
 }
 

@@ -477,7 +477,7 @@ class Simulation {
     const changed = this.oracle.apply(group, index, entry);
     if (!changed) return;
     for (const id of this.oracle.groups) {
-      if (!this.world.groups.has(id) && id !== group.id) this.oracle.forget(id);
+      if (this.world.groupOf(id) === undefined && id !== group.id) this.oracle.forget(id);
     }
     const { shards } = this.oracle;
     if (shards.length > 0) checkOneOwner(shards);

@@ -6,8 +6,8 @@ import {
   type StandaloneShard,
 } from "../../ts/replica/addon/standalone-shard.ts";
 import type { ShardView } from "../../ts/shard/leader/read/read-view.ts";
-import { nativeSettings, piecesOf } from "./engine-core.ts";
 import { NativeShardEngine } from "./native-shard-engine.ts";
+import { nativeSettings } from "./open-shard.ts";
 
 /** A copy of a replica's Rust state. The real engine shares that state instead of copying it. */
 class SimulatedView implements ShardView {
@@ -42,12 +42,11 @@ export class ViewEngine extends NativeShardEngine {
   pinShards(groups: readonly number[]): ShardView[] | null {
     const views: ShardView[] = [];
     for (const group of groups) {
-      const settings = nativeSettings(this.disk.stored.get(group)?.descriptor);
-      const open = this.open.get(group);
-      if (settings === null || open?.shard == null) return null;
-      const copy = createStandaloneShard(settings);
-      copy.restore(open.deliveredIndex, piecesOf(open.shard) as Buffer[]);
-      this.world.trace("pins", this.node, group, open.deliveredIndex);
+      const file = this.shards.get(group)?.save(this.openOf(group)!.deliveredIndex);
+      if (file === undefined) return null;
+      const copy = createStandaloneShard(nativeSettings(file.descriptor));
+      copy.restore(file.index, file.pieces as Buffer[]);
+      this.world.trace("pins", this.node, group, file.index);
       views.push(new SimulatedView(copy));
     }
     return views;

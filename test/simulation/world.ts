@@ -29,8 +29,17 @@ export interface Chaos {
   logKept: number;
 }
 
-/** Called for every committed entry, in order. */
-export type Watcher = (group: SimulatedGroup, index: number, entry: Entry) => void;
+/** What applies a log: a group, or a shard of a shared group. */
+export type Machine = Pick<SimulatedGroup, "id" | "descriptor" | "isNative">;
+
+/** A machine's part of a committed entry. It has no body if the entry has no parts. */
+export interface Committed {
+  readonly term: number;
+  readonly body: Uint8Array | null;
+}
+
+/** Called for every committed part, in order. */
+export type Watcher = (machine: Machine, index: number, committed: Committed) => void;
 
 /** Disks, network and groups. Events go to a trace, whose hash identifies the run. */
 export class World {
@@ -84,6 +93,11 @@ export class World {
 
   engine(node: number): EngineCore | undefined {
     return this.engines.get(node);
+  }
+
+  /** The group with this id, or the shared group that has this shard. */
+  groupOf(id: number): SimulatedGroup | undefined {
+    return this.groups.get(id) ?? this.groups.values().find(({ shards }) => shards.has(id));
   }
 
   get running(): readonly EngineCore[] {
@@ -255,9 +269,14 @@ export class World {
     this.trace("removed", id);
   }
 
-  committed(group: SimulatedGroup, index: number, entry: Entry): void {
-    this.trace("commits", group.id, index, entry.body?.length ?? 0);
-    for (const watch of this.watchers) watch(group, index, entry);
+  committed(group: SimulatedGroup, index: number, { term, parts }: Entry): void {
+    const sizes = parts.flatMap(({ shard, body }) => [shard, body.length]);
+    this.trace("commits", group.id, index, ...sizes);
+    for (const { shard, body } of parts.length > 0 ? parts : [{ shard: group.id, body: null }]) {
+      const descriptor = group.shards.get(shard);
+      const machine = descriptor === undefined ? group : { id: shard, descriptor, isNative: true };
+      for (const watch of this.watchers) watch(machine, index, { term, body });
+    }
   }
 
   /** Sends an RPC between two JS runtimes. */

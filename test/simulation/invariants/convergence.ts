@@ -36,16 +36,23 @@ export function findConvergenceProblem(
   for (const { id, name, state, module, system, replicas, members } of fleet.groups.values()) {
     const isUnused = module.startsWith("keyspace:") && !shards.has(id);
     if (state !== "active" || isUnused) return `the group ${name} is left, ${state}`;
-    const voters = world.groups.get(id)?.voters ?? [];
+    const voters = world.groupOf(id)?.voters ?? [];
     const isPlaced = voters.length === members.length && voters.every((it) => members.includes(it));
     const isFull = system || voters.length >= Math.min(replicas, usable);
     if (!isPlaced || !isFull || (!system && voters.length > replicas)) {
       return `${name} is to have ${replicas} voters, ${members}, and has ${voters}`;
     }
   }
-  for (const { node, disk } of world.running) {
+  for (const { id, name, state, shards } of fleet.groups.raftGroups()) {
+    if (shards === undefined) continue;
+    if (state !== "active" || shards.length === 0) return `the group ${name} is left, ${state}`;
+    const wanted = new Set(shards.map((shard) => shard.id));
+    const [odd] = wanted.symmetricDifference(world.groups.get(id)?.shards ?? new Set<number>());
+    if (odd !== undefined) return `the fleet and the log of ${name} disagree about shard ${odd}`;
+  }
+  for (const { node, disk, shards } of world.running) {
     const isLeft = (id: number) => id !== FLEET_GROUP && groupById(fleet, id) === undefined;
-    const left = [...disk.stored.keys()].find(isLeft);
+    const left = [...disk.stored.keys(), ...shards.keys()].find(isLeft);
     if (left !== undefined) return `node ${node} still stores group ${left}`;
   }
   return undefined;

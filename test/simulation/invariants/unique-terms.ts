@@ -9,8 +9,7 @@ import {
   type StandaloneShard,
 } from "../../../ts/replica/addon/standalone-shard.ts";
 import { readCommitted } from "../../../ts/shard/cache/committed.ts";
-import type { SimulatedGroup } from "../group.ts";
-import type { World } from "../world.ts";
+import type { Machine, World } from "../world.ts";
 
 /** A value of the checked keyspace. */
 export interface Person {
@@ -79,7 +78,7 @@ export class UniqueTermsChecker {
     const { world } = this;
     const applied = new Map<number, number>();
     for (const id of this.groups) {
-      const open = world.engine(world.groups.get(id)?.leader ?? 0)?.open.get(id);
+      const open = world.engine(world.groupOf(id)?.leader ?? 0)?.openOf(id);
       if (open !== undefined) applied.set(id, open.deliveredIndex);
     }
     return { time: world.time.now, applied };
@@ -102,7 +101,7 @@ export class UniqueTermsChecker {
     if (!isJustified) throw new Error(`${[...wanted].join(" ")} was refused, but nobody had it`);
   }
 
-  private shardOf({ id, isNative, descriptor }: SimulatedGroup): StandaloneShard | null {
+  private shardOf({ id, isNative, descriptor }: Machine): StandaloneShard | null {
     if (!isNative) return null;
     if (!this.shards.has(id)) {
       const { settings } = decodeValue(descriptor.subarray(shardPrefixLength(descriptor))) as {

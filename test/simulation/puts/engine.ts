@@ -15,10 +15,10 @@ import { type EntrySession, EntryWriter, readAnswer } from "../../../ts/shard/fo
 import { writeLong, writeSized } from "../../../ts/shard/format/fields.ts";
 import { event, long } from "../../unit/replica/host/support.ts";
 import { SimulatedEngine } from "../engine.ts";
-import type { OpenGroup } from "../engine-core.ts";
 import { recordsOf, type SubmittedRecord } from "../frames.ts";
-import type { SimulatedGroup } from "../group.ts";
+import type { Outcome } from "../group.ts";
 import type { RunResult } from "../native-shard-engine.ts";
+import type { OpenShard } from "../open-shard.ts";
 
 const PUT_SECTION = 65;
 /** The kind of item in an apply result that has a section's answers. */
@@ -71,7 +71,7 @@ interface ShardPuts {
 export class PutEngine extends SimulatedEngine {
   /** The number of puts that it has applied as a leader. */
   puts = 0;
-  private readonly shards = new Map<number, ShardPuts>();
+  private readonly byShard = new Map<number, ShardPuts>();
   private isBusy = false;
   /** When the last entry of the host enters the log. */
   private proposedAt = 0;
@@ -83,14 +83,14 @@ export class PutEngine extends SimulatedEngine {
   }
 
   override run(
-    group: SimulatedGroup,
+    group: number,
     entry: Uint8Array,
     follows: number,
     wantsResults: boolean,
     over: Arrival["over"],
   ): void {
     const arrival = { ...readEntry(entry), entry, follows, wantsResults, over };
-    const { senders } = this.putsOf(group.id);
+    const { senders } = this.putsOf(group);
     const name = `${arrival.session.node}.${arrival.session.incarnation}`;
     const sender: Sender = senders.get(name) ?? {
       ...{ lastBatch: 0, lastHostBatch: 0, hasRound: false },
@@ -139,21 +139,21 @@ export class PutEngine extends SimulatedEngine {
     else super.deliver();
   }
 
-  protected override apply(group: number, open: OpenGroup, index: number, entry: Uint8Array): void {
-    const { committed } = this.putsOf(group);
+  protected override apply(shard: OpenShard, index: number, entry: Uint8Array): void {
+    const { committed } = this.putsOf(shard.id);
     const applied = committed.get(index);
     committed.delete(index);
-    if (applied === undefined) super.apply(group, open, index, entry);
-    else applied(open.shard!.apply(index, entry));
+    if (applied === undefined) super.apply(shard, index, entry);
+    else applied(shard.state.apply(index, entry));
   }
 
   private putsOf(group: number): ShardPuts {
     const puts = { isAllowed: false, reported: 0, senders: new Map(), committed: new Map() };
-    if (!this.shards.has(group)) this.shards.set(group, puts);
-    return this.shards.get(group)!;
+    if (!this.byShard.has(group)) this.byShard.set(group, puts);
+    return this.byShard.get(group)!;
   }
 
-  private advance(group: SimulatedGroup, sender: Sender): void {
+  private advance(group: number, sender: Sender): void {
     const { time } = this.world;
     while (!sender.hasRound && sender.waiting.length > 0) {
       const arrival = sender.waiting.shift()!;
@@ -172,19 +172,21 @@ export class PutEngine extends SimulatedEngine {
     }
   }
 
-  private takesAsPuts(group: SimulatedGroup, { withHost }: Sender, arrival: Arrival): boolean {
+  private takesAsPuts(group: number, { withHost }: Sender, arrival: Arrival): boolean {
     const isWithHost = (key: string) => (withHost.get(key) ?? -1) >= arrival.session.acknowledged;
+    const log = this.world.groupOf(group);
     return (
-      this.putsOf(group.id).isAllowed &&
-      this.leads(group) &&
-      this.open.get(group.id)?.shard?.info().status === "serving" &&
+      this.putsOf(group).isAllowed &&
+      log !== undefined &&
+      this.leads(log) &&
+      this.shards.get(group)?.state.info().status === "serving" &&
       !isWithHost("") &&
       arrival.records.every((record) => isPut(record) && !isWithHost(`${record.key}`))
     );
   }
 
-  private proposeRound(group: SimulatedGroup, sender: Sender, arrival: Arrival): void {
-    const puts = this.putsOf(group.id);
+  private proposeRound(group: number, sender: Sender, arrival: Arrival): void {
+    const puts = this.putsOf(group);
     const end = (result: RunResult) => {
       sender.hasRound = false;
       arrival.over(result);
@@ -196,26 +198,28 @@ export class PutEngine extends SimulatedEngine {
       end({ outcome: "unknown", results: NOTHING });
       for (const { over } of refused) over({ outcome: "notRun", results: NOTHING });
     };
-    if (group.leader !== this.node) {
+    const log = this.world.groupOf(group);
+    if (log?.leader !== this.node) {
       fail();
       return;
     }
-    const entry = encodePuts(this.node, Math.floor(this.groupTime(group.id)), arrival);
-    group.append(entry, (outcome, index) => {
+    const entry = encodePuts(this.node, Math.floor(this.groupTime(group)), arrival);
+    const done = (outcome: Outcome, index: number) => {
       if (outcome !== "applied") return fail();
       puts.committed.set(index, (result) => {
         puts.reported = index;
         this.puts += arrival.records.length;
-        this.publishCommitIndex(group, index);
+        this.publishCommitIndex(log, index);
         const local = arrival.session.node === this.node ? arrival.records.length : 0;
         const keys = listKeys(arrival);
         const words = [...long(index), entry.length, local, keys.length];
-        this.push(event(EVENT_TYPE.putsApplied, group.id, words, keys));
+        this.push(event(EVENT_TYPE.putsApplied, group, words, keys));
         const answers = encodeAnswers(arrival, result);
-        const putAnswers = event(EVENT_TYPE.putAnswers, group.id, [answers.length], answers);
+        const putAnswers = event(EVENT_TYPE.putAnswers, group, [answers.length], answers);
         end({ outcome: "done", results: NOTHING, putAnswers });
       });
-    });
+    };
+    log.append(entry, done, group);
   }
 }
 

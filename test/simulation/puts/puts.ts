@@ -61,7 +61,7 @@ class PutSimulation implements Service {
     const { id } = nodes[0]!.lifecycle!.core().group(`${REGISTERS}_0`)!;
     for (let round = 0; round < ROUNDS; round++) {
       await time.run(REST_MS);
-      const group = world.groups.get(id)!;
+      const group = world.groupOf(id)!;
       this.checker.isStable = time.chance(0.9);
       if (!this.checker.isStable)
         time.schedule(undefined, time.between(0, 40), () => group.depose(time.chance(0.5)));

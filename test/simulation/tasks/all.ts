@@ -132,6 +132,7 @@ export class BackgroundTasks {
   /** Whether all voters of a group may lack its module for a long time. */
   mayLackCode(group: number): boolean {
     const found = this.run.oracle.fleet?.groups.byId(group);
+    if (found?.shards !== undefined) return found.shards.every(({ id }) => this.mayLackCode(id));
     const passes =
       found?.name === TRANSIENT_GROUP || found?.settings.keyspace === TRANSIENT_KEYSPACE;
     const isPart = [...this.parts, this.backlog].some(({ name }) =>

@@ -102,8 +102,8 @@ export class TransactionTasks {
   async finish(): Promise<void> {
     const { time, running } = this.world;
     const isClean = () =>
-      running.every(({ open }) =>
-        [...open.values()].every(({ shard }) => shard?.describeTransactions() == null),
+      running.every(({ shards }) =>
+        shards.values().every(({ state }) => state.describeTransactions() === null),
       );
     await time.until("release of all locks and commit records", isClean, RECOVERY_MS_MAX);
     const readAll = async ({ kv }: TaskProcess) => {

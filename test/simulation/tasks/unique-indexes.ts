@@ -206,7 +206,7 @@ export class UniqueIndexTasks {
     const { chance, isRunning } = this.tasks;
     if (!isRunning) return;
     if (chance.chance(0.5)) {
-      this.world.groups.get(chance.pick(this.checker.groups) ?? -1)?.depose(true);
+      this.world.groupOf(chance.pick(this.checker.groups) ?? -1)?.depose(true);
       return;
     }
     for (const { machine, leading } of lifecycle.activeCore()?.host.all() ?? []) {

@@ -116,10 +116,10 @@ class Eviction implements Service {
     const writer = new Writer();
     writeKey(writer, key);
     const place = time.pick(this.nodes)!.lifecycle!.core().engine.hashKey(1, writer.copy());
-    const group = world.groups.get(place?.group ?? 0);
-    const leader = world.engine(group?.leader ?? 0) as NativeShardEngine | undefined;
-    if (group === undefined || !leader?.runsCommandsOf(group)) return;
-    world.trace("a crowd writes to", group.id);
+    const group = place?.group ?? 0;
+    const leader = world.engine(world.groupOf(group)?.leader ?? 0) as NativeShardEngine | undefined;
+    if (!leader?.runsCommandsOf(group)) return;
+    world.trace("a crowd writes to", group);
     const commands = [{ ...place, key, request: 1, argument: null, isWithdrawn: true }];
     for (let left = CROWD_SIZE; left > 0; left--) {
       const session = { node: this.nextSender++, incarnation: 1 };

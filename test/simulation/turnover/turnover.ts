@@ -195,7 +195,7 @@ class Turnover implements Service {
     );
     const groups = oracle.fleet!.groups.values().map((group) => {
       const { id, name, state, members, learners, leaving, confirmed, version } = group;
-      const real = world.groups.get(id);
+      const real = world.groupOf(id);
       const target = `${at(members)} + ${at(learners)} - ${at(leaving)}, ${confirmed} of ${version}`;
       return `${id} ${name} ${state}: ${target}; is ${at(real?.voters)} + ${at(real?.learners)}`;
     });
