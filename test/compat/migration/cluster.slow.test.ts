@@ -6,8 +6,15 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { VERSION } from "../../../ts/base/version.ts";
 import { FEATURE_LEVEL, PREVIOUS_RELEASE } from "../../../ts/cluster/placement/feature-level.ts";
+import { isSharedGroup } from "../../../ts/cluster/placement/group.ts";
 import { openStore, type RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
+import {
+  keepCounting,
+  openCounters,
+  waitForGroups,
+} from "../../integration/node/sharing/support.ts";
+import { coreOf } from "../../integration/node/support/internals.ts";
 import {
   newNode,
   openNode,
@@ -74,6 +81,25 @@ async function checkParts({ kv }: RaftKVNode): Promise<void> {
   const { jobs } = await (await openQueue("jobs", { kv })).list("waiting");
   expect(jobs).toMatchObject(JOBS);
 }
+
+it("the parts of a cluster of 0.5.0 move into one group once its upgrade is final", async () => {
+  const sample = unpackSample("cluster-0.5.0.json.br", scratchDirectory());
+  const nodes = await Promise.all([0, 1, 2].map((at) => start(sample, at)));
+  const [first] = nodes as [RaftKVNode];
+  await Promise.all(nodes.map(bindModules));
+  await Promise.all(nodes.map(checkParts));
+  await Promise.all(nodes.map((node) => openCounters(node, ["new"])));
+  expect(coreOf(first).fleet.groups.all().filter(isSharedGroup)).toEqual([]);
+  expect((await first.fleet.admin.status()).upgrade).toMatchObject({ rollbackTo: "0.5.0" });
+
+  const stop = keepCounting(first, ["new"]);
+  await first.fleet.admin.finalizeUpgrade();
+  await waitForGroups(first, ["store", "jobs", "new"], 1);
+  await stop();
+  await Promise.all(nodes.map(checkParts));
+  await checkKeyspaces(first);
+  expect(await shardNames(first, "store")).toEqual(["store_0"]);
+});
 
 describe.each([
   { release: "0.1.0", isMidSplit: true },

@@ -443,6 +443,11 @@ export class Host {
         : new NativeQuarantine(replica, { ...context, engine: this.engine }, difference === null);
     replica.allowReadLeases();
     this.listener.replicaDiffers?.(replica, difference);
+    if (!replica.leading || replica.sharedGroup === undefined) return;
+    // A shard that is bound on its group's leader hears of the election before it hears of damage.
+    replica.leading = false;
+    this.leaderChanged(replica);
+    this.bound(hosted);
   }
 
   private handleReplicaEvent(

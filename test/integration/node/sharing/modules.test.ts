@@ -1,7 +1,7 @@
 /** Shared groups whose members have different modules. */
 
 import { expect, it } from "vitest";
-import type { RaftKVNode } from "../../../../ts/index.ts";
+import type { RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { groupOf, keepCounting, openCounters, waitForGroups } from "./support.ts";
@@ -28,30 +28,58 @@ it("fails no call while a deployment adds one keyspace and drops another", async
   await stopNew();
 });
 
-it("moves a shard whose module the leader lacks", async () => {
+const HOUR = 3_600_000;
+
+const timers: ValuePerKey<string, string, "alarm" | "expiry", null, null, string> = {
+  command(_state, _size, _key, kind, context) {
+    if (kind === "alarm") context.alarms = { ring: context.now + HOUR };
+    else context.endsAt = context.now + HOUR;
+    return [null, 1, "set", 1];
+  },
+  query: (state) => [state, 1],
+  alarm: () => [null, 1, "rung", 1],
+};
+
+it("moves a shard whose module the leader lacks, and its alarms and hook calls with it", async () => {
+  const heard = new Set<string>();
+  let isListening = false;
+  const hear = (text: string) => {
+    if (!isListening) throw new Error("not yet");
+    heard.add(text);
+  };
+  const openTimers = ({ kv }: RaftKVNode) =>
+    kv.openKeyspace("timers", timers, {
+      untilDone: true,
+      onCommandCommitted: (_before, _size, key) => hear(`${key} set`),
+      onValueExpired: (_before, _size, key) => hear(`${key} expired`),
+    });
+  const counters = opens("left", "right");
   await using cluster = await createTestCluster({
     releases: {
-      both: opens("left", "right", "other"),
-      left: opens("left", "other"),
-      right: opens("right"),
+      both: (node) => counters(node).then(() => openTimers(node)),
+      counters,
+      none: opens(),
     },
   });
   const [first, second, third] = cluster.nodes as [TestNode, TestNode, TestNode];
-  await waitForGroups(first, ["left", "right", "other"], 1);
+  await waitForGroups(first, ["left", "right", "timers"], 1);
   await cluster.settled();
   const group = groupOf(first, "left");
-  for (let key = 0; key < 50; key++) await first.kv.command("right", key, "add");
+  for (const kind of ["alarm", "expiry"]) await first.kv.command("timers", kind, kind);
+  for (const node of cluster.nodes) await cluster.deploy(node, "counters");
+  cluster.advanceTime(2 * HOUR);
 
-  await cluster.deploy(first, "left");
-  await cluster.deploy(second, "left");
-  const stop = keepCounting(first, ["left", "other"]);
-  await cluster.deploy(third, "right");
-  for (let key = 0; key < 50; key++) expect(await third.kv.command("right", key, "add")).toBe(2);
+  // The only member that opens it has no other module, so it must not lead the group.
+  await cluster.deploy(third, "none");
+  const stop = keepCounting(second, ["left", "right"]);
+  isListening = true;
+  await openTimers(third);
+  await expect.poll(() => third.kv.query("timers", "alarm", null)).toBe("rung");
+  await expect.poll(() => heard).toEqual(new Set(["alarm set", "expiry set", "expiry expired"]));
   await stop();
 
-  await waitForGroups(first, ["left", "right"], 2);
+  await waitForGroups(first, ["left", "timers"], 2);
   expect(groupOf(first, "left")).toBe(group);
-  expect(
-    coreOf(first).keyspaces?.directory?.keyspaces.get("right")?.settings.decisions,
-  ).toMatchObject([{ kind: "move", text: expect.stringContaining("no voter had its module") }]);
+  const { decisions } = coreOf(first).keyspaces?.directory?.keyspaces.get("timers")?.settings ?? {};
+  expect(decisions?.at(-1)?.text).toContain("no voter had its module");
 });

@@ -9,7 +9,7 @@ import {
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 import { eventually } from "../support/waiting.ts";
-import { groupOf, keepCounting, openCounters, waitForGroups } from "./support.ts";
+import { groupOf, keepCounting, openCounters, settledLeader, waitForGroups } from "./support.ts";
 
 const NAMES = ["first", "second", "third"];
 
@@ -36,7 +36,7 @@ describe("three members", () => {
   afterAll(() => cluster.close());
 
   it("logs a round of writes to several keyspaces as one entry", async () => {
-    const leader = await cluster.leaderOf("first_0");
+    const leader = await settledLeader(cluster, "first_0");
     const { engine } = coreOf(leader);
     const lastIndex = async () =>
       (await engine.groupStatus(groupOf(leader, "first") as number)).lastIndex;
@@ -60,10 +60,17 @@ describe("three members", () => {
 
   it("moves only the shard that transferLeader names, which keeps its name and its watches", async () => {
     await open("pinned");
-    const leader = await cluster.leaderOf("first_0");
+    const leader = await settledLeader(cluster, "first_0");
     const other = cluster.nodes.find((member) => member !== leader) as TestNode;
-    const changes = node.kv.keyspace("pinned").watch();
-    await changes.ready;
+    const counts = (async () => {
+      const seen: unknown[] = [];
+      for await (const { key, after } of node.kv.keyspace("pinned").watch()) {
+        if (key === "last") break;
+        seen.push(after);
+      }
+      return seen;
+    })();
+    await node.kv.command("pinned", "first", "add");
     const stop = keepCounting(other, [...NAMES, "pinned"]);
 
     await node.fleet.admin.transferLeader("pinned_0", other.name);
@@ -71,15 +78,11 @@ describe("three members", () => {
     expect(await node.kv.shards("pinned")).toMatchObject([
       { name: "pinned_0", leader: other.name },
     ]);
-    expect(await cluster.leaderOf("first_0")).toBe(leader);
+    expect((await cluster.leaderOf("first_0")).name).toBe(leader.name);
 
     await node.kv.command("pinned", "last", "add");
-    let count = 0;
-    for await (const { key, after } of changes) {
-      if (key === "last") break;
-      expect(after).toBe(++count);
-    }
-    expect(await node.kv.query("pinned", `counted by ${other.name}`, "get")).toBe(count);
+    const length = Number(await node.kv.query("pinned", `counted by ${other.name}`, "get"));
+    expect(await counts).toEqual([1, ...Array.from({ length }, (_, before) => before + 1)]);
   });
 
   it("has moved a shard by the time that its stricter durability is confirmed", async () => {

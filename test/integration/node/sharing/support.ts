@@ -3,6 +3,7 @@
 import { expect } from "vitest";
 import { raftGroupOf } from "../../../../ts/cluster/placement/group.ts";
 import type { RaftKVNode } from "../../../../ts/index.ts";
+import type { TestCluster, TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule } from "../support/modules.ts";
 import { eventually } from "../support/waiting.ts";
@@ -24,6 +25,15 @@ export function waitForGroups(
   return eventually(`${keyspaces} in ${count} groups`, () => {
     const groups = new Set(keyspaces.map((name) => groupOf(node, name)));
     return !groups.has(undefined) && groups.size === count;
+  });
+}
+
+/** Waits for a shard's preferred leader. Another leads while it is the first to have a new module. */
+export function settledLeader(cluster: TestCluster, shard: string): Promise<TestNode> {
+  return eventually(`the preferred leader of ${shard}`, async () => {
+    const leader = await cluster.leaderOf(shard);
+    const core = coreOf(leader);
+    return core.group(shard)?.members[0] === core.nodeId && leader;
   });
 }
 
