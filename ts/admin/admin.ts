@@ -88,7 +88,7 @@ export class AdminFunctions {
   }
 
   /**
-   * Lists the consensus groups.
+   * Lists the consensus groups and shards. Shards that share a Raft group have the same `sharedGroup`.
    *
    * @returns System groups first, then application groups and shards, sorted by name.
    */
@@ -147,7 +147,10 @@ export class AdminFunctions {
    * Transfers a group's leadership to a voter, which stays the preferred leader while it is a
    * voter. The transfer waits until that node has bound the group's code.
    *
-   * @param group - The name of a consensus group or shard.
+   * A shard that shares its Raft group is first copied into a group of its own, so that the other
+   * shards keep their leader. The name of a shared group moves them all, without a copy.
+   *
+   * @param group - The name of a consensus group, shard or shared group.
    * @param node - A node name or address.
    * @returns The group and its new leader, once the transfer is complete.
    * @throws `NOT_FOUND` if the group or node does not exist.

@@ -66,7 +66,26 @@ export function shortName(node: string): string {
 /** A running transfer, such as `split of kv_0 into kv_67108864: copy, 40 %`. */
 export function transferText({ kind, from, to, step, progress }: TransferView): string {
   const done = progress === undefined ? "" : `, ${Math.floor(100 * progress)} %`;
-  return `${kind} of ${from} into ${to}: ${step}${done}`;
+  const target = kind === "move" ? "to another group" : `into ${to}`;
+  return `${kind} of ${from} ${target}: ${step}${done}`;
+}
+
+/** The shards that a text names. */
+const SHARDS_NAMED_MAX = 3;
+
+/** Some of these shards, such as `a_0, b_0, c_0 and 5 more`. */
+export function shardsText(shards: readonly string[]): string {
+  const left = shards.length - SHARDS_NAMED_MAX;
+  const named = shards.slice(0, SHARDS_NAMED_MAX).join(", ");
+  return left > 0 ? `${named} and ${count(left)} more` : named;
+}
+
+/** A group's name, with some of its shards if it is shared: `RaftKV.Shared.3 (a_0, b_0)`. */
+export function groupText(group: {
+  readonly name: string;
+  readonly shards?: readonly string[] | undefined;
+}): string {
+  return group.shards === undefined ? group.name : `${group.name} (${shardsText(group.shards)})`;
 }
 
 /** Work on a snapshot, such as `a1 sends a snapshot of kv_0 to b2: 40 %`. */

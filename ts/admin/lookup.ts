@@ -6,7 +6,11 @@ import { within } from "../base/flow/deadline.ts";
 import { ADMIN_CALL_MS } from "../base/limits.ts";
 import { nearestName } from "../base/suggestions.ts";
 import { emptyReport } from "../cluster/directory/commands.ts";
-import type { DirectoryShard, KeyspaceEntry } from "../cluster/directory/state.ts";
+import {
+  type DirectoryShard,
+  type KeyspaceEntry,
+  keyspaceOfShardName,
+} from "../cluster/directory/state.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
 import { shortName } from "./format.ts";
@@ -49,10 +53,26 @@ export function findNode(ports: AdminPorts, name: string): FleetNode {
   throw notFound("NOT_FOUND", "node", name, names);
 }
 
-/** Finds an active group. @throws `NOT_FOUND` */
+/** The fleet's record of a name. A shard that moves has several, of which the directory lists one. */
+export function currentRecord(ports: AdminPorts, name: string): FleetGroup | undefined {
+  const { groups } = ports.fleet();
+  const named = groups.named(name);
+  if (named.length < 2 || !ports.hasDirectory) return groups.get(name);
+  const keyspace = ports.directory().keyspaces.get(keyspaceOfShardName(name) ?? "");
+  const listed = keyspace?.shards.find((shard) => shard.name === name)?.group;
+  return named.find(({ id, state }) => id === listed && state === "active") ?? groups.get(name);
+}
+
+/** The current record of every shard and consensus group. */
+export function currentRecords(ports: AdminPorts): FleetGroup[] {
+  const { groups } = ports.fleet();
+  return groups.values().filter((group) => currentRecord(ports, group.name) === group);
+}
+
+/** Finds an active group or shard. @throws `NOT_FOUND` */
 export function findGroup(ports: AdminPorts, name: string): FleetGroup {
   const { groups } = ports.fleet();
-  const group = groups.get(name);
+  const group = currentRecord(ports, name);
   if (group?.state === "active") return group;
   throw notFound(
     "NOT_FOUND",

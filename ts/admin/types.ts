@@ -7,8 +7,11 @@ export type Json =
 
 /** A range transfer in progress. */
 export interface TransferView {
-  /** `convert` migrates a legacy shard to a native one. */
-  readonly kind: "split" | "merge" | "convert";
+  /**
+   * `convert` migrates a legacy shard to a native one. `move` takes a shard to another Raft group,
+   * so `from` and `to` are equal.
+   */
+  readonly kind: "split" | "merge" | "convert" | "move";
   readonly keyspace: string;
   /** The source shard. */
   readonly from: string;
@@ -34,6 +37,14 @@ export interface SnapshotView {
   readonly progress: number;
 }
 
+/** A Raft group that replicates several shards in one log. */
+export interface SharedGroupView {
+  /** `RaftKV.Shared.<id>`. */
+  readonly name: string;
+  readonly leader: string | null;
+  readonly shards: readonly string[];
+}
+
 /** A summary of the cluster's health. */
 export interface StatusView {
   readonly clusterName: string;
@@ -49,12 +60,15 @@ export interface StatusView {
   /** Risks that need attention but do not affect `healthy`. */
   readonly warnings: readonly string[];
   readonly nodes: { readonly total: number; readonly reachable: number };
+  /** Raft groups. The shards of a shared group count once. */
   readonly groups: {
     readonly total: number;
     readonly withoutLeader: number;
     /** Groups whose members are being moved. */
     readonly moving: number;
   };
+  /** The groups with more than one shard. 0.5.0 omits this. */
+  readonly sharedGroups?: readonly SharedGroupView[];
   readonly keyspaces: number;
   readonly shards: number;
   /** Keys of all keyspaces, as last reported. */
@@ -71,7 +85,7 @@ export interface StatusView {
   readonly fullestShard?: (StoredBytes & { readonly name: string }) | undefined;
   readonly transfers: readonly TransferView[];
   readonly snapshots: readonly SnapshotView[];
-  /** The automatic policy's latest changes, oldest first. */
+  /** The latest splits, merges and moves with their reasons, oldest first. */
   readonly decisions: readonly DecisionView[];
   /** Up to ten full or busy shards that stay as they are, and why. */
   readonly busyShards: readonly BusyShardView[];
@@ -280,9 +294,9 @@ export interface NodeView {
   readonly unreachableSince: string | null;
   /** The version of raft-kv that it runs. */
   readonly version: string;
-  /** How many groups it votes in. */
+  /** How many Raft groups it votes in. */
   readonly voters: number;
-  /** How many groups it leads. This and the following fields are `null` if it did not respond. */
+  /** How many it leads. This and the following fields are `null` if it did not respond. */
   readonly leads: number | null;
   readonly uptimeSeconds: number | null;
   /** Resident memory of its process. */
@@ -299,10 +313,12 @@ export interface NodeView {
   readonly requestsInFlight: number | null;
 }
 
-/** A consensus group; each shard is one, under the shard's name. */
+/** A consensus group, or a shard with the placement of its Raft group. */
 export interface GroupView {
   readonly name: string;
   readonly id: number;
+  /** The Raft group that it shares with other shards, if any. */
+  readonly sharedGroup?: string | undefined;
   /** Whether it is one of raft-kv's internal groups. */
   readonly system: boolean;
   readonly leader: string | null;
@@ -337,7 +353,7 @@ export interface KeyspaceView {
   readonly policy: { readonly [field: string]: number };
 }
 
-/** A split, merge or leader move that the automatic policy has started. */
+/** A split, merge or move that the automatic policy has started, or a move by `transferLeader`. */
 export interface DecisionView {
   /** An ISO 8601 time. */
   readonly at: string;
@@ -382,6 +398,8 @@ export interface ShardInformation {
   readonly longestPause: number;
   /** Only from `admin.shards`, for the automatic policy, and if the shard's leader responds. */
   readonly stored?: StoredBytes | undefined;
+  /** Only from `admin.shards`: the Raft group that it shares with other shards, if any. */
+  readonly sharedGroup?: string | undefined;
 }
 
 /** How near a shard with the automatic policy is to a split by size. */
@@ -421,7 +439,7 @@ export interface TransferredLeader {
 /** A drain's progress. */
 export interface DrainView {
   readonly node: string;
-  /** The number of groups that still depend on the node. */
+  /** The number of Raft groups that still depend on the node. */
   readonly left: number;
   /** Unreachable nodes that block the drain until they return or are replaced. */
   readonly waitsFor: readonly string[];
@@ -434,7 +452,7 @@ export interface DrainView {
 export interface SafetyView {
   readonly node: string;
   readonly safe: boolean;
-  /** The groups at risk, and why. */
+  /** The groups at risk, and why. A shared group is listed once, unless only some shards are at risk. */
   readonly reasons: readonly { readonly group: string; readonly reason: string }[];
 }
 

@@ -1,6 +1,8 @@
 /** A node's Prometheus metrics: calls, engine, cluster and shards. A client has only the calls. */
 
 import type { QueueReading } from "../admin/queues/monitor.ts";
+import { raftGroupName } from "../admin/sharing.ts";
+import { workflowKind } from "../admin/status/overview.ts";
 import {
   type CallCounts,
   callsView,
@@ -320,13 +322,14 @@ function groups(out: Exposition, core: Core): void {
   const unavailable = new Set(Object.values(unavailableGroups(core)).flat());
   let leader = 0;
   let follower = 0;
-  for (const id of [FLEET_GROUP, ...core.groups.storedGroups()]) {
-    const replica = core.host.replica(id);
+  for (const id of [FLEET_GROUP, ...core.groups.storedRaftGroups()]) {
+    const [replica, record] = [core.host.replica(id), core.fleet.groups.byId(id)];
+    const name = record === undefined ? replica?.name : raftGroupName(core.fleet, record);
     // The leader of an idle group does not step down when it loses its quorum.
-    if (replica?.leading && !unavailable.has(replica.name)) leader++;
+    if (replica?.leading && !unavailable.has(name ?? "")) leader++;
     else follower++;
   }
-  out.gauge("groups", "Groups of which this node holds a replica, by its role.", [
+  out.gauge("groups", "Raft groups of which this node holds a replica, by its role.", [
     [{ role: "leader" }, leader],
     [{ role: "follower" }, follower],
   ]);
@@ -336,7 +339,11 @@ function groups(out: Exposition, core: Core): void {
     unavailable.size,
   );
   const count = (name: keyof RaftKVEvents) => core.events.counts.get(name) ?? 0;
-  out.counter("leader_changes_total", "Leader changes that this node saw.", count("leaderChange"));
+  out.counter(
+    "leader_changes_total",
+    "Leader changes of Raft groups that this node saw.",
+    core.leaderChanges,
+  );
   out.counter("splits_total", "Splits that this node carried out.", count("split"));
   out.counter("merges_total", "Merges that this node carried out.", count("merge"));
   out.counter("warnings_total", "Warning events emitted by this node.", count("warning"));
@@ -354,7 +361,7 @@ function cluster(out: Exposition, core: Core): void {
     if (id !== core.nodeId) peers.push([{ peer: name }, gone.has(id) ? 0 : 1]);
   }
   out.gauge("peer_up", "Whether this node reaches another.", peers);
-  const moving = [...core.fleet.groups.values()].filter((one) => one.confirmed !== one.version);
+  const moving = core.fleet.groups.raftGroups().filter((one) => one.confirmed !== one.version);
   out.gauge("nodes", `Nodes of the cluster ${CLUSTER_WIDE}.`, core.fleet.nodes.size);
   const onProbation = [...core.fleet.nodes.keys()].filter((id) => isOnProbation(core.fleet, id));
   out.gauge("nodes_on_probation", `Nodes on probation ${CLUSTER_WIDE}.`, onProbation.length);
@@ -458,13 +465,13 @@ function directory(out: Exposition, { keyspaces, workflows }: DirectoryState, ea
     );
     out.gauge(`shard_${field}`, `The shard's ${what} ${CLUSTER_WIDE}.`, single);
   }
-  const kinds = ["split", "merge", "register", "deregister"] as const;
+  const kinds = ["split", "merge", "move", "register", "deregister"] as const;
   out.gauge(
     "workflows",
     `Workflows in progress in ${DIRECTORY_NAME} ${CLUSTER_WIDE}.`,
     kinds.map((kind) => [
       { kind },
-      [...workflows.values()].filter((workflow) => workflow.kind === kind).length,
+      [...workflows.values()].filter((workflow) => workflowKind(workflow) === kind).length,
     ]),
   );
 }

@@ -1,5 +1,6 @@
 /** The readiness check behind `/readyz`. */
 import { catchUpProblems } from "../admin/reports/lag.ts";
+import { sharedGroupName } from "../admin/sharing.ts";
 import { isInMemory } from "../base/durability.ts";
 import { describeModuleOwner, type FleetGroup } from "../cluster/placement/group.ts";
 import { FLEET_GROUP, hasModule } from "../cluster/placement/state.ts";
@@ -49,7 +50,8 @@ function missingInMemory({ fleet, groups, nodeId }: Core): number {
 
 /**
  * The names of the local groups that cannot take calls, each under its first cause. A replica keeps
- * its last leader while no election can succeed, so reachability has to be checked too.
+ * its last leader while no election can succeed, so reachability has to be checked too. A cause that
+ * affects a whole shared group is listed once.
  */
 export function unavailableGroups(
   core: Core,
@@ -60,23 +62,24 @@ export function unavailableGroups(
     group.state === "active" &&
     !group.system &&
     !reachable.some((node) => hasModule(node, group.module));
-  const leaderless: string[] = [];
-  const cutOff: string[] = [];
-  const withoutCode: string[] = [];
+  const leaderless = new Set<string>();
+  const cutOff = new Set<string>();
+  const withoutCode = new Set<string>();
   for (const id of [FLEET_GROUP, ...core.groups.storedGroups()]) {
     const replica = core.host.replica(id);
     const group = core.fleet.groups.byId(id);
     if (replica === undefined) {
       // The engine stores a native shard even where the host lacks its code.
-      if (group !== undefined && lacksCode(group)) withoutCode.push(group.name);
+      if (group !== undefined && lacksCode(group)) withoutCode.add(group.name);
       continue;
     }
     const members = group?.members ?? [];
     const reached = members.filter((member) => !gone.has(member)).length;
-    if (!replica.isServed) leaderless.push(replica.name);
-    else if (reached * 2 <= members.length && members.length > 0) cutOff.push(replica.name);
+    const together = sharedGroupName(core.fleet, id) ?? replica.name;
+    if (!replica.isServed) leaderless.add(replica.sharedGroup?.isServed ? replica.name : together);
+    else if (reached * 2 <= members.length && members.length > 0) cutOff.add(together);
   }
-  return { leaderless, cutOff, withoutCode };
+  return { leaderless: [...leaderless], cutOff: [...cutOff], withoutCode: [...withoutCode] };
 }
 
 /**

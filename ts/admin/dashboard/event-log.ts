@@ -17,6 +17,8 @@ export interface EventReport {
   readonly about: string;
   /** The keyspace on whose page it is listed too. */
   readonly keyspace?: string | undefined;
+  /** The shared group on whose keyspaces' pages it is listed too. */
+  readonly sharedGroup?: string | undefined;
   /** Inferred from a state change. A direct report replaces it. */
   readonly concluded?: boolean;
   /** A state that even a planned change passes through, such as a group without a leader. */
@@ -33,8 +35,15 @@ export class EventLog {
 
   /** Oldest first. */
   get all(): ClusterEvent[] {
-    return this.events.map(({ number, at, kind, text, keyspace }) => {
-      return { number, at, kind, text, ...(keyspace !== undefined && { keyspace }) };
+    return this.events.map(({ number, at, kind, text, keyspace, sharedGroup }) => {
+      return {
+        number,
+        at,
+        kind,
+        text,
+        ...(keyspace !== undefined && { keyspace }),
+        ...(sharedGroup && { sharedGroup }),
+      };
     });
   }
 

@@ -100,6 +100,8 @@ export interface ClusterEvent {
   readonly text: string;
   /** The keyspace on whose page it is listed too. */
   readonly keyspace?: string;
+  /** The shared group on whose keyspaces' pages it is listed too. */
+  readonly sharedGroup?: string;
 }
 
 /** A node of the cluster, as the serving node sees it. */
@@ -116,9 +118,11 @@ export interface NodeSummary {
   readonly leads: number;
 }
 
-/** A consensus group. */
+/** A Raft group, or a shard that the leader of its shared group does not serve. */
 export interface GroupSummary {
   readonly name: string;
+  /** Set if it has several shards. */
+  readonly shards?: readonly string[];
   /** `null`: none, or none that the serving node knows of. */
   readonly leader: string | null;
   /** Nodes that vote in it now. */
@@ -147,7 +151,9 @@ export interface ShardSummary {
   readonly stored?: StoredBytes | undefined;
   /** `null`: none, or none that the serving node knows of. */
   readonly leader: string | null;
-  /** A split or merge that it takes part in. */
+  /** The Raft group that it shares with other shards, if any. */
+  readonly sharedGroup?: string | undefined;
+  /** A split, merge or move that it takes part in. */
   readonly doing: string | null;
 }
 

@@ -12,6 +12,7 @@ import {
   canLead,
   type FleetNode,
   groupById,
+  hasCode,
   hasModule,
   isBoundAnywhere,
   needsSuccessor,
@@ -20,9 +21,11 @@ import {
 } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
 import { sharesGroup } from "../../cluster/planner/cluster-load.ts";
+import { DECISIONS_MAX } from "../../cluster/planner/planner.ts";
 import { findGroup, findLatest, findNode, findShard } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { Quorum, ReportsByNode } from "../reports/reports.ts";
+import { raftGroupName, shardsOf } from "../sharing.ts";
 import type { DrainView, SafetyView, TransferredLeader } from "../types.ts";
 import { pollUntil } from "./poll.ts";
 
@@ -44,14 +47,17 @@ export async function transferLeader(
       throw new RaftKVError("NOT_FOUND", message, { group: group.name });
     }
     ports.leaderOffload.pardon(node.id);
-    if ((await ports.leader(group.id)) === node.id) return true;
+    // Calls reach a shared group through its shards, of which the node may serve only some.
+    const shards = shardsOf(ports.fleet(), present);
+    const served = shards.find(({ module }) => hasModule(node, module)) ?? shards[0] ?? present;
+    if ((await ports.leader(served.id)) === node.id) return true;
     // If this throws, the node remains the preferred leader and takes over when it returns.
     checkCanLead(ports, present, findNode(ports, node.name));
     return false;
   };
-  const first = hasModule(node, group.module)
+  const first = hasCode(node, group)
     ? ""
-    : `binds the code of ${describeModuleOwner(group)} and `;
+    : `binds the code of ${describeModuleOwner(shardsOf(ports.fleet(), group)[0] ?? group)} and `;
   await pollUntil(ports, `${node.name} ${first}leads ${group.name}`, reached);
   return { group: group.name, leader: node.name };
 }
@@ -70,6 +76,7 @@ async function separate(ports: AdminPorts, name: string, node: FleetNode): Promi
     if (!isBoundAnywhere(ports.fleet(), shard.module)) return false;
     await ports
       .directoryCommand({ type: "move", shard: name, group, sharing, ...ports.ownership() })
+      .then(({ workflow }) => recordMove(ports, workflow.keyspace, name, node))
       .catch((error: unknown) => {
         if (asError(error).code !== "SHARD_BUSY") throw error;
       });
@@ -77,6 +84,18 @@ async function separate(ports: AdminPorts, name: string, node: FleetNode): Promi
   };
   await pollUntil(ports, `${name} has a group of its own`, isAlone, ADMIN_DRAIN_MS);
   return findGroup(ports, name);
+}
+
+/** Leaves the reason among the keyspace's decisions. The move does not depend on it. */
+async function recordMove(ports: AdminPorts, name: string, shard: string, node: FleetNode) {
+  const text = `moved ${shard} to a group of its own: an operator chose ${node.name} as its leader`;
+  const earlier = ports.directory().keyspaces.get(name)?.settings.decisions ?? [];
+  const decisions = [...earlier, { at: Date.now(), kind: "move" as const, text }].slice(
+    -DECISIONS_MAX,
+  );
+  await ports
+    .directoryCommand({ type: "setKeyspaceOptions", name, options: { decisions } })
+    .catch(() => undefined);
 }
 
 function checkCanLead(ports: AdminPorts, group: FleetGroup, node: FleetNode): void {
@@ -160,17 +179,21 @@ function checkDrained(ports: AdminPorts, id: number): void {
 function missingCode(ports: AdminPorts, node: number): string[] {
   const fleet = ports.fleet();
   const stuck = dependentGroups(ports, node)
+    .flatMap((group) => shardsOf(fleet, group))
     .filter((group) => needsSuccessor(fleet, group, node))
     .filter((group) => eligibleVoters(fleet, group, group.module).every(({ drained }) => drained));
   return [...new Set(stuck.map(describeModuleOwner))];
 }
 
-/** Groups in which the node is a voter or a departing member. */
+/** Raft groups in which the node is a voter or a departing member. */
 export function dependentGroups(ports: AdminPorts, node: number): FleetGroup[] {
-  return [...ports.fleet().groups.values()].filter(
-    ({ state, members, leaving }) =>
-      state === "active" && (members.includes(node) || leaving.includes(node)),
-  );
+  return ports
+    .fleet()
+    .groups.raftGroups()
+    .filter(
+      ({ state, members, leaving }) =>
+        state === "active" && (members.includes(node) || leaving.includes(node)),
+    );
 }
 
 /** Checks whether every group stays available without the node. */
@@ -184,14 +207,21 @@ export async function safeToStop(ports: AdminPorts, nodeName: string): Promise<S
     ports.reports.reports(nodes),
   ]);
   const unreachable = ports.unreachable();
-  const reasons: { group: string; reason: string }[] = [];
-  for (const group of groups) {
-    const mayLead = (node: number) => canLead(ports.fleet(), group, node);
-    const reason =
-      whyUnsafe(id, quorums.get(group.id), (node) => !unreachable.has(node), mayLead, reports) ??
-      whyNeededForRepair(ports, reports, group, id);
-    if (reason !== null) reasons.push({ group: group.name, reason });
-  }
+  const fleet = ports.fleet();
+  const reasons = groups.flatMap((group) => {
+    const shards = shardsOf(fleet, group);
+    const found = shards.flatMap((shard) => {
+      const mayLead = (node: number) => canLead(fleet, shard, node);
+      const reason =
+        whyUnsafe(id, quorums.get(group.id), (node) => !unreachable.has(node), mayLead, reports) ??
+        whyNeededForRepair(ports, reports, shard, id);
+      return reason === null ? [] : [{ group: shard.name, reason }];
+    });
+    const [first] = found;
+    const isCommon =
+      found.filter(({ reason }) => reason === first?.reason).length === shards.length;
+    return first && isCommon ? [{ ...first, group: raftGroupName(fleet, group) }] : found;
+  });
   return { node: name, safe: reasons.length === 0, reasons };
 }
 

@@ -3,30 +3,34 @@ import { RaftKVError } from "../../base/errors.ts";
 import { VERIFY_CONCURRENCY } from "../../base/limits.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { isRemoved } from "../../cluster/placement/state.ts";
-import { findGroup, findLatest } from "../lookup.ts";
+import { currentRecord, currentRecords, findGroup, findLatest } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import { membershipsOf } from "../reports/members.ts";
 import { DAMAGED } from "../reports/reports.ts";
+import { shardsOf } from "../sharing.ts";
 import type { GroupChecksums, ReplicaChecksum, VerifyView } from "../types.ts";
 
 /** Attempts per group, since a concurrent check can cancel this one. */
 const ATTEMPTS = 3;
 
 /**
- * Compares the replicas of one group, or of all. A log entry makes every replica checksum its state
+ * Compares the replicas of one shard or group, or of all. A log entry makes every replica checksum its state
  * at the same index. System groups are skipped because they run no application code.
  *
  * @throws `NOT_FOUND`, `INVALID_ARGUMENT`
  */
 export async function verify(ports: AdminPorts, name?: string): Promise<VerifyView> {
-  const left = name === undefined ? comparable(ports) : [await named(ports, name)];
+  const wanted = name === undefined ? undefined : await named(ports, name);
+  const left = wanted === undefined ? comparable(ports) : shardsOf(ports.fleet(), wanted);
   const groups: GroupChecksums[] = [];
   const work = async () => {
     for (let group = left.shift(); group !== undefined; group = left.shift()) {
       const checksums = await checksumsOf(ports, group);
-      // Skip groups that were removed in the meantime, for example by a merge.
       const isGone = checksums.result === "incomplete" && isRemoved(ports.fleet(), group.id);
-      if (!isGone || name !== undefined) groups.push(checksums);
+      // A shard that has moved in the meantime is compared in its new group. A merged one is skipped.
+      const successor = isGone ? currentRecord(ports, group.name) : undefined;
+      if (successor?.state === "active") left.push(successor);
+      else if (!isGone || name === group.name) groups.push(checksums);
     }
   };
   await Promise.all(Array.from({ length: VERIFY_CONCURRENCY }, work));
@@ -35,7 +39,7 @@ export async function verify(ports: AdminPorts, name?: string): Promise<VerifyVi
 }
 
 function comparable(ports: AdminPorts): FleetGroup[] {
-  return [...ports.fleet().groups.values()].filter(
+  return currentRecords(ports).filter(
     ({ state, system, created }) => state === "active" && !system && created,
   );
 }

@@ -1,13 +1,13 @@
 /** Finds groups without a leader. */
 
 import { SURVEY_CALL_MS, SURVEY_CONFIRM_MS_MIN } from "../../base/limits.ts";
-import { confirmTime, isEstablished } from "../../calls/read/reads.ts";
+import { confirmTime } from "../../calls/read/reads.ts";
 import type { LocalGroups } from "../../cluster/groups/local-groups.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { FLEET_GROUP } from "../../cluster/placement/state.ts";
 import { membershipsOf } from "./members.ts";
-import type { NodeReports } from "./reports.ts";
+import { leadershipCheck, type NodeReports } from "./reports.ts";
 
 /** The RPC name. */
 const CALL = "replicas";
@@ -47,7 +47,10 @@ export class GroupSurvey {
     const nodes = new Set(groups.flatMap(({ members, leaving }) => [...members, ...leaving]));
     const replies = await this.ask(nodes);
     const led = new Set([...replies.values()].flatMap((one) => one?.leads ?? []));
-    const leaderless = groups.filter(({ id }) => !led.has(id));
+    // A shard that moves has two records.
+    const leaderless = [...Map.groupBy(groups, ({ name }) => name).values()].flatMap(
+      (named) => named.find(({ id }) => !led.has(id)) ?? [],
+    );
     leaderless.sort((a, b) => Number(b.system) - Number(a.system));
     return this.describe(leaderless, replies);
   }
@@ -91,11 +94,12 @@ export class GroupSurvey {
     const { host, settings } = this.core;
     const leads: number[] = [];
     const others: [number, MemberState][] = [];
+    const confirms = leadershipCheck(settings.electionTimeout);
     const one = async (id: number) => {
       const replica = host.replica(id);
       if (replica === undefined) {
         others.push([id, id === FLEET_GROUP ? "no replica" : "module not bound"]);
-      } else if (await isEstablished(replica, settings.electionTimeout)) leads.push(id);
+      } else if (await confirms(replica)) leads.push(id);
       else others.push([id, "no leader"]);
     };
     await Promise.all([FLEET_GROUP, ...this.groups.storedGroups()].map(one));

@@ -2,7 +2,7 @@
  * Determines each group's actual membership. The fleet state holds only the target. Until the
  * leader confirms that target, the replicas' logs show the progress, even without a leader.
  */
-import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { type FleetGroup, raftGroupOf } from "../../cluster/placement/group.ts";
 import type { MembersInLog, NodeReports } from "./reports.ts";
 
 /** Node ids; the preferred leader is the first voter if it is one. */
@@ -27,7 +27,7 @@ export async function membershipsOf(
   const moving = groups.filter((group) => !isConfirmed(group));
   const holders = new Set(moving.flatMap((group) => [...targetOf(group), ...group.leaving]));
   const asked = [...nodes].filter((node) => holders.has(node));
-  const ids = moving.map(({ id }) => id);
+  const ids = [...new Set(moving.map(raftGroupOf))];
   const answers = await reports.members(asked, ids);
   const furthest = new Map<number, MembersInLog>();
   for (const log of [...answers.values()].flatMap((logs) => logs ?? [])) {
@@ -36,7 +36,10 @@ export async function membershipsOf(
   }
   const isSilent = (node: number) => answers.get(node) === undefined;
   return new Map(
-    groups.map((group) => [group.id, membershipOf(group, furthest.get(group.id), isSilent)]),
+    groups.map((group) => [
+      group.id,
+      membershipOf(group, furthest.get(raftGroupOf(group)), isSilent),
+    ]),
   );
 }
 

@@ -11,6 +11,7 @@ import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import { isUnreadable } from "../../replica/addon/errors.ts";
 import type { Host } from "../../replica/host/host.ts";
+import type { Replica } from "../../replica/host/replica.ts";
 import { readGroupHold } from "../../shard/leader/group-hold.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
@@ -136,6 +137,16 @@ export interface ReportsContext {
   readonly keysBytesMax: number;
   /** Diagnostics for `sysdump`, without secrets. */
   details(): Promise<unknown>;
+}
+
+/** Returns a check of whether a quorum confirms a replica's leadership, which asks once per Raft group. */
+export function leadershipCheck(electionTimeout: number): (replica: Replica) => Promise<boolean> {
+  const asked = new Map<Replica, Promise<boolean>>();
+  return async (replica) =>
+    replica.leading &&
+    asked.getOrInsertComputed(replica.sharedGroup ?? replica, (group) =>
+      isEstablished(group, electionTimeout),
+    );
 }
 
 /** Serves this node's reports on leadership, resources and replication, and fetches its peers'. */
@@ -286,12 +297,13 @@ export class NodeReports {
     const declaredBelow = new Map<number, ReadonlyMap<number, number>>();
     const shardBytes = new Map<number, number>();
     const holds = new Map<number, RestoreHold>();
+    const confirms = leadershipCheck(electionTimeout);
     const one = async (group: number) => {
       const what = engine.damaged(group);
       if (what !== null) damaged.set(group, what);
       const replica = host.replica(group);
       if (!replica?.leading) return;
-      if (!isPassive && !(await isEstablished(replica, electionTimeout))) return;
+      if (!isPassive && !(await confirms(replica))) return;
       leads.push(group);
       const hold = nativeShardOf(replica.machine)?.groupHold;
       if (hold) holds.set(group, hold);

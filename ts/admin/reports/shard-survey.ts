@@ -2,6 +2,7 @@
 
 import { SURVEY_CALL_MS } from "../../base/limits.ts";
 import type { NodeContext } from "../../cluster/node-context.ts";
+import type { GroupStatus } from "../../replica/addon/engine.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import { inOrderOf } from "./members.ts";
 
@@ -66,9 +67,13 @@ export class ShardSurvey {
 
   private async report(groups: readonly number[]): Promise<SurveyedShard[]> {
     const { host, engine, fleet } = this.core;
+    const statuses = new Map<number, Promise<GroupStatus | undefined>>();
     const one = async (group: number): Promise<SurveyedShard[]> => {
       const replica = host.replica(group);
-      const status = await engine.groupStatus(group).catch(() => undefined);
+      const status = await statuses.getOrInsertComputed(
+        replica?.sharedGroup?.group ?? group,
+        (id) => engine.groupStatus(id).catch(() => undefined),
+      );
       const machine = replica?.machine;
       if (!replica?.leading || status === undefined || !(machine instanceof NativeShard)) return [];
       const { keys, size } = machine.statistics();

@@ -10,12 +10,14 @@ import {
   HASH_SPACE,
   type KeyspaceEntry,
 } from "../../cluster/directory/state.ts";
-import { isTransfer } from "../../cluster/directory/workflow.ts";
-import type { FleetGroup } from "../../cluster/placement/group.ts";
+import { isMove, isTransfer, type Workflow } from "../../cluster/directory/workflow.ts";
+import { type FleetGroup, raftGroupOf } from "../../cluster/placement/group.ts";
 import { isOnProbation } from "../../cluster/placement/safety.ts";
 import { type FleetNode, groupById } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
 import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
+import { groupText } from "../format.ts";
+import { currentRecords } from "../lookup.ts";
 import { dependentGroups } from "../operations/maintenance.ts";
 import { upgradeView, withUnfinishedRestore } from "../operations/upgrade.ts";
 import type { AdminPorts } from "../ports.ts";
@@ -27,6 +29,13 @@ import {
 import { type Memberships, membershipsOf } from "../reports/members.ts";
 import type { ReportsByNode } from "../reports/reports.ts";
 import { sumTransactions } from "../reports/transactions.ts";
+import {
+  countRaftGroups,
+  type RaftGroupView,
+  raftGroupName,
+  raftGroupViews,
+  sharedGroupName,
+} from "../sharing.ts";
 import type {
   DecisionView,
   GroupView,
@@ -133,6 +142,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
   const nodes = nodeViews(ports, found);
   const allGroups = groupViews(ports, found);
   const groups = allGroups.filter(({ state }) => state !== "removing");
+  const raftGroups = raftGroupViews(groups);
   const keyspaces = ports.hasDirectory ? keyspaceViews(ports.directory()) : [];
   const holds = [
     ...keyspaceHolds(ports.hasDirectory ? ports.directory() : undefined),
@@ -144,7 +154,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     ...deployment.problems,
     ...mismatches,
     ...damageProblems(ports, found.reports),
-    ...availabilityProblems(nodes, groups),
+    ...availabilityProblems(nodes, raftGroups),
     ...[...fleet.nodes.values()]
       .filter(({ id }) => ports.isCut(id))
       .map(({ name }) => `node ${name} is partitioned from some nodes but reachable from others`),
@@ -172,11 +182,10 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
       ...points.warnings,
     ],
     nodes: { total: nodes.length, reachable: nodes.filter(({ leads }) => leads !== null).length },
-    groups: {
-      total: groups.length,
-      withoutLeader: groups.filter(({ state }) => state === "no leader").length,
-      moving: groups.filter(({ state }) => state === "moving").length,
-    },
+    groups: groupCounts(groups),
+    sharedGroups: raftGroups.flatMap(({ name, leader, shards }) =>
+      shards ? { name, leader, shards } : [],
+    ),
     keyspaces: keyspaces.length,
     shards: sum("shards"),
     keys: sum("keys"),
@@ -198,6 +207,16 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     upgrade: withUnfinishedRestore(upgradeView(fleet), holds),
   };
   return { status, nodes, groups: allGroups, reports: found.reports };
+}
+
+function groupCounts(groups: readonly GroupView[]): StatusView["groups"] {
+  const those = (wanted: GroupView["state"]) =>
+    countRaftGroups(groups.filter(({ state }) => state === wanted));
+  return {
+    total: countRaftGroups(groups),
+    withoutLeader: those("no leader"),
+    moving: those("moving"),
+  };
 }
 
 function storageOf(nodes: readonly NodeView[]): NonNullable<StatusView["storage"]> {
@@ -305,7 +324,7 @@ export async function top(ports: AdminPorts, limit: number): Promise<TopView> {
   return { intervalMs: ports.statsInterval, shards: shards.slice(0, shown) };
 }
 
-/** A keyspace's shards, with their stored bytes if it has the automatic policy. */
+/** A keyspace's shards, with their stored bytes and shared groups if it has the automatic policy. */
 export async function shardViews(
   ports: AdminPorts,
   keyspace: string,
@@ -317,7 +336,11 @@ export async function shardViews(
     ports.reports.reports(reachableNodes(ports), true),
   ]);
   const stored = storedBytesOf([entry], reports);
-  return views.map((view) => ({ ...view, stored: stored.get(view.name) }));
+  const ids = new Map(entry.shards.map(({ name, group }) => [name, group]));
+  return views.map((view) => {
+    const sharedGroup = sharedGroupName(ports.fleet(), ids.get(view.name) ?? 0);
+    return { ...view, stored: stored.get(view.name), ...(sharedGroup && { sharedGroup }) };
+  });
 }
 
 function fullestShardOf(
@@ -362,23 +385,35 @@ export function transferViews(directory: DirectoryState, reports?: ReportsByNode
   const copied = new Map(
     [...(reports?.values() ?? [])].flatMap((it) => [...(it?.copyProgress ?? [])]),
   );
-  return [...directory.workflows.values()]
-    .filter(isTransfer)
-    .map(({ id, kind, keyspace, sender, receiver, step, startedAt }) => ({
-      kind,
+  return [...directory.workflows.values()].filter(isTransfer).map((workflow) => {
+    const { id, keyspace, sender, receiver, step, startedAt } = workflow;
+    return {
+      kind: workflowKind(workflow),
       keyspace,
       step,
       from: sender.name,
       to: receiver.name,
       since: new Date(startedAt).toISOString(),
       ...(step === "copy" && copied.has(id) && { progress: copied.get(id) }),
-    }));
+    };
+  });
+}
+
+/** The directory stores a move as a conversion. */
+export function workflowKind<W extends Workflow>(workflow: W): W["kind"] | "move" {
+  const { kind } = workflow;
+  return isMove(workflow) ? "move" : kind;
 }
 
 function snapshotViews(ports: AdminPorts, reports: ReportsByNode): SnapshotView[] {
+  const fleet = ports.fleet();
+  const nameOf = (id: number) => {
+    const group = groupById(fleet, id);
+    return group?.shards ? raftGroupName(fleet, group) : (group?.name ?? `group ${id}`);
+  };
   return [...reports].flatMap(([node, report]) =>
     (report?.snapshots ?? []).map(({ group, task, to, done }) => ({
-      group: groupById(ports.fleet(), group)?.name ?? `group ${group}`,
+      group: nameOf(group),
       node: ports.nameOf(node),
       task,
       ...(to !== 0 && { to: ports.nameOf(to) }),
@@ -406,7 +441,7 @@ async function survey(ports: AdminPorts, isPassive = false): Promise<Survey> {
   const nodes = isPassive ? reachableNodes(ports) : ports.fleet().nodes.keys();
   const reports = await ports.reports.reports(nodes, isPassive);
   const answering = [...reports].flatMap(([node, report]) => (report === undefined ? [] : [node]));
-  const fleetGroups = ports.fleet().groups.values();
+  const fleetGroups = currentRecords(ports);
   const memberships = await membershipsOf(ports.reports, fleetGroups, answering);
   const found = { fleetGroups, reports, memberships };
   return isPassive ? { ...found, reports: await withoutIsolatedLeaders(ports, found) } : found;
@@ -437,8 +472,10 @@ async function withoutIsolatedLeaders(ports: AdminPorts, found: Survey): Promise
 function nodeViews(ports: AdminPorts, { fleetGroups, reports, memberships }: Survey): NodeView[] {
   const gone = ports.unreachable();
   const active = fleetGroups.filter(({ state }) => state === "active");
+  const countOf = (records: readonly FleetGroup[]) => new Set(records.map(raftGroupOf)).size;
   const votesIn = (node: number) =>
-    active.filter(({ id }) => memberships.get(id)?.voters.includes(node)).length;
+    countOf(active.filter(({ id }) => memberships.get(id)?.voters.includes(node)));
+  const ledBy = (leads: ReadonlySet<number>) => countOf(active.filter(({ id }) => leads.has(id)));
   const views = [...ports.fleet().nodes.values()].map((node): NodeView => {
     const { id, name, zone, address, version } = node;
     const report = reports.get(id);
@@ -453,7 +490,7 @@ function nodeViews(ports: AdminPorts, { fleetGroups, reports, memberships }: Sur
       unreachableSince: since?.toISOString() ?? null,
       version: report?.version ?? version,
       voters: votesIn(id),
-      leads: report?.leads.length ?? null,
+      leads: report === undefined ? null : ledBy(new Set(report.leads)),
       uptimeSeconds: report?.uptimeSeconds ?? null,
       memoryBytes: report?.memoryBytes ?? null,
       keysBytes: report?.keysBytes ?? null,
@@ -481,9 +518,11 @@ function groupViews(ports: AdminPorts, { fleetGroups, reports, memberships }: Su
     const { id, name, system, replicas } = group;
     const leader = leaders.get(id);
     const membership = memberships.get(id);
+    const sharedGroup = sharedGroupName(ports.fleet(), id);
     return {
       name,
       id,
+      ...(sharedGroup && { sharedGroup }),
       system,
       replicas,
       leader: leader === undefined ? null : ports.nameOf(leader),
@@ -522,7 +561,10 @@ function storageProblems(ports: AdminPorts): string[] {
   ];
 }
 
-function availabilityProblems(nodes: readonly NodeView[], groups: readonly GroupView[]): string[] {
+function availabilityProblems(
+  nodes: readonly NodeView[],
+  groups: readonly RaftGroupView[],
+): string[] {
   const problems: string[] = [];
   for (const { name, state, unreachableSince, leads } of nodes) {
     if (unreachableSince !== null) {
@@ -531,8 +573,8 @@ function availabilityProblems(nodes: readonly NodeView[], groups: readonly Group
     else if (state === "purged")
       problems.push(`node ${name} was declared lost and is being replaced`);
   }
-  for (const { name, state } of groups) {
-    if (state === "no leader") problems.push(`group ${name} has no leader`);
+  for (const group of groups) {
+    if (group.state === "no leader") problems.push(`group ${groupText(group)} has no leader`);
   }
   return problems;
 }

@@ -64,8 +64,8 @@ async function difference(
   shard: DirectoryShard,
   isLed: boolean,
 ): Promise<string | null> {
-  const group = ports.fleet().groups.get(shard.name);
-  if (group?.id !== shard.group || group.state !== "active") return "it has no group";
+  const group = ports.fleet().groups.byId(shard.group);
+  if (group?.name !== shard.name || group.state !== "active") return "it has no group";
   if (!isLed) return null;
   const own = await ports.shardRead(group.id, shardRead.status()).catch(() => undefined);
   if (own?.type !== "status") return null;

@@ -27,7 +27,7 @@ export async function sysdump(ports: AdminPorts): Promise<Json> {
     status: { ...overview, schedules: { ...overview.schedules, shown: [] } },
     nodes: known,
     groups: members,
-    targets: [...fleet.groups.values()],
+    targets: fleet.groups.all(),
     keyspaces: directory === undefined ? [] : keyspaceViews(directory),
     shards,
     transfers: directory === undefined ? [] : transferViews(directory),

@@ -39,7 +39,7 @@ export const SPREAD_AFTER_MS = 10_000;
 /** Leaders moved per round. */
 const MOVES_MAX = 32;
 /** Decisions that a keyspace retains. */
-const DECISIONS_MAX = 6;
+export const DECISIONS_MAX = 6;
 
 type Timer = "plan" | "modules" | "spread" | "measure";
 

@@ -176,6 +176,8 @@ export class Core implements NodeContext, HostListener {
   keyspaces: KeyspacesPort | undefined;
   /** Set if this process has no replicas of the fleet and the directory, or is losing them. */
   feed: MetadataFeed | undefined;
+  /** The leader changes of local Raft groups so far. */
+  leaderChanges = 0;
   /** Set by `KeyspaceService`. */
   onFleetChange: (() => void) | undefined;
   /** Called when the state of the fleet or the directory changes. */
@@ -643,6 +645,7 @@ export class Core implements NodeContext, HostListener {
     }
     this.keyspaces?.leaderChanged(replica);
     this.controller.leaderChanged(replica.group);
+    if (replica.sharedGroup === undefined) this.leaderChanges++;
     // Applications hear of a shared group's leader through its shards.
     if (machine instanceof SharedGroupMachine) return;
     const node = replica.leader === 0 ? null : this.nameOf(replica.leader);

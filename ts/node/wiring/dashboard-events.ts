@@ -2,6 +2,7 @@
 
 import type { EventReport } from "../../admin/dashboard/event-log.ts";
 import { shortName } from "../../admin/format.ts";
+import { sharedGroupName } from "../../admin/sharing.ts";
 import { redactedMessage } from "../../base/redaction.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
 import { FLEET_GROUP, type FleetNode } from "../../cluster/placement/state.ts";
@@ -72,8 +73,18 @@ export class ClusterChanges {
     return isKnown && this.core.host.replica(id) === undefined ? this.ofLeader(group, node) : [];
   }
 
+  /** As `ofLeader`, for a `leaderChange` event. A shared group has one for each of its shards. */
+  ofLocalLeader(name: string, node: string | null): EventReport[] {
+    const { core } = this;
+    const group = core.fleet.groups.get(name);
+    const shared = group && sharedGroupName(core.fleet, group.id);
+    if (group === undefined || shared === undefined) return this.ofLeader(name, node);
+    const leader = core.groups.sharedGroupOf(group.id)?.leader ?? 0;
+    return this.ofLeader(shared, leader === 0 ? null : core.nameOf(leader));
+  }
+
   /** The event for a group's leader, if that is a change. */
-  ofLeader(group: string, node: string | null): EventReport[] {
+  private ofLeader(group: string, node: string | null): EventReport[] {
     const { now, last = null } = this.leaders.get(group) ?? {};
     if (now === node) return [];
     this.leaders.set(group, { now: node, last: node ?? last });
@@ -83,7 +94,8 @@ export class ClusterChanges {
     const placed = this.core.fleet.groups.get(group);
     if (last === null || last === node || placed === undefined) return [{ ...event, text }];
     const reason = this.reasonOf(placed, this.nodeNamed(last), this.nodeNamed(node));
-    return [{ ...event, text: `${text}: ${reason}`, keyspace: this.keyspaceOf(group) }];
+    const pages = placed.shards ? { sharedGroup: group } : { keyspace: this.keyspaceOf(group) };
+    return [{ ...event, text: `${text}: ${reason}`, ...pages }];
   }
 
   private reasonOf(group: FleetGroup, from?: FleetNode, to?: FleetNode): string {
@@ -136,7 +148,7 @@ export function followEvents(
     about: `merge ${from}`,
   }));
   const onLeader = ({ group, node }: RaftKVEvents["leaderChange"][0]) => {
-    for (const event of changes()?.ofLeader(group, node) ?? []) onEvent(event);
+    for (const event of changes()?.ofLocalLeader(group, node) ?? []) onEvent(event);
   };
   events.on("leaderChange", onLeader);
   undo.push(() => events.off("leaderChange", onLeader));

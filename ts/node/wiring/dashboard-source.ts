@@ -7,11 +7,13 @@ import { fairQuota } from "../../admin/dashboard/quota.ts";
 import { type ClusterCounters, type Counters, JobRates } from "../../admin/dashboard/rates.ts";
 import type { KeyspaceSummary, NodeState, NodeSummary } from "../../admin/dashboard/types.ts";
 import type { QueueMonitor, QueuePorts, QueueReading } from "../../admin/queues/monitor.ts";
+import { raftGroupViews } from "../../admin/sharing.ts";
 import {
   byName,
   type Overview,
   overviewPoller,
   storedBytesOf,
+  workflowKind,
 } from "../../admin/status/overview.ts";
 import type { GroupView, IndexView, NodeView, StoredBytes } from "../../admin/types.ts";
 import { within } from "../../base/flow/deadline.ts";
@@ -106,6 +108,7 @@ class NodeDashboardView implements DashboardNode {
     const [outage, gone] = [this.outage(), core.controller.unreachableNodes()];
     const goneNames = new Set([...gone.keys()].map((id) => core.nameOf(id)));
     const groups = polled.map((group) => currentGroup(group, outage, goneNames));
+    const raftGroups = raftGroupViews(groups);
     const listed = keyspacesOf(keyspaces, groups, reports, outage);
     const { node, version, healthy, problems, warnings, transactions, schedules } = status;
     return {
@@ -113,8 +116,8 @@ class NodeDashboardView implements DashboardNode {
       ...readiness,
       cluster: status.clusterName,
       nodes: nodes.map((it) => nodeOf(it, goneNames.has(it.name))),
-      groupCount: groups.length,
-      groups: [...groups].sort((a, b) => rank(a) - rank(b)).slice(0, DASHBOARD_GROUPS_MAX),
+      groupCount: raftGroups.length,
+      groups: raftGroups.toSorted((a, b) => rank(a) - rank(b)).slice(0, DASHBOARD_GROUPS_MAX),
       ...listed,
       indexes: indexesOf(listed.keyspaces, status.indexes ?? []),
       decisions: status.decisions ?? [],
@@ -167,7 +170,7 @@ class NodeDashboardView implements DashboardNode {
     const polled = this.recent()?.groups.filter(({ state }) => state !== "removing") ?? [];
     return [
       ...cluster.ofNodes(),
-      ...polled.flatMap(({ name, leader }) => cluster.ofPolledLeader(name, leader)),
+      ...raftGroupViews(polled).flatMap(({ name, leader }) => cluster.ofPolledLeader(name, leader)),
     ];
   }
 
@@ -251,7 +254,7 @@ function keyspacesOf(
   reports: Overview["reports"],
   outage: Outage,
 ): Pick<NodeState, "keyspaceCount" | "keyspaces"> {
-  const leaders = new Map(groups.map(({ name, leader }) => [name, leader]));
+  const placed = new Map(groups.map((group) => [group.name, group]));
   const known = [...(local.directory?.keyspaces.values() ?? [])].sort(byName);
   const workflows = local.directory?.workflows ?? new Map();
   const listed = known.slice(0, DASHBOARD_KEYSPACES_MAX);
@@ -262,7 +265,7 @@ function keyspacesOf(
   return {
     keyspaceCount: known.length,
     keyspaces: listed.map((keyspace) => ({
-      ...keyspaceOf(keyspace, workflows, { leaders, stored, outage }, shardsMax),
+      ...keyspaceOf(keyspace, workflows, { placed, stored, outage }, shardsMax),
       kind: builtInKindOf(keyspace, local),
     })),
   };
@@ -270,7 +273,7 @@ function keyspacesOf(
 
 /** What the members report about shards, by name. */
 interface PolledShards {
-  readonly leaders: ReadonlyMap<string, string | null>;
+  readonly placed: ReadonlyMap<string, GroupView>;
   readonly stored: ReadonlyMap<string, StoredBytes>;
   readonly outage: Outage;
 }
@@ -278,12 +281,12 @@ interface PolledShards {
 function keyspaceOf(
   { name, policy, settings, shards }: KeyspaceEntry,
   workflows: DirectoryState["workflows"],
-  { leaders, stored, outage }: PolledShards,
+  { placed, stored, outage }: PolledShards,
   shardsMax: number,
 ): Omit<KeyspaceSummary, "kind"> {
   const doing = (lock: number | null) => {
     const workflow = lock === null ? undefined : workflows.get(lock);
-    return workflow === undefined ? null : `${workflow.kind}: ${workflow.step}`;
+    return workflow === undefined ? null : `${workflowKind(workflow)}: ${workflow.step}`;
   };
   const filled = (shard: string, statistics: ShardCounts | null) => {
     if (!isAutomatic(policy)) return { filled: statistics ? loadRatio(policy, statistics) : null };
@@ -310,7 +313,8 @@ function keyspaceOf(
         load: statistics?.load ?? null,
         bytes: stored.get(shard.name)?.bytes,
         ...filled(shard.name, statistics),
-        leader: leaders.get(shard.name) ?? null,
+        leader: placed.get(shard.name)?.leader ?? null,
+        sharedGroup: placed.get(shard.name)?.sharedGroup,
       };
     }),
   };

@@ -1,4 +1,5 @@
 /** The groups panel. */
+import { shardsText } from "../../format.ts";
 import type { GroupSummary, View } from "../types.ts";
 import { byId, createElement, makeScrollable, setText } from "./dom.ts";
 import { count, membersOf, shortName, withHosts } from "./format.ts";
@@ -14,12 +15,12 @@ const LEVELS: Readonly<Record<GroupSummary["state"], string>> = {
 };
 
 /** A group with its nodes as text. */
-interface Row extends Pick<GroupSummary, "name" | "state"> {
+interface Row extends Pick<GroupSummary, "name" | "state" | "shards"> {
   readonly leader: string;
   readonly members: string;
 }
 
-/** A filterable table of consensus groups, unhealthy ones first. */
+/** A filterable table of Raft groups, unhealthy ones first. */
 export class Groups {
   private readonly filter = byId<HTMLInputElement>("groups-filter");
   private readonly table = new Table<Row>("Groups", [
@@ -27,6 +28,7 @@ export class Groups {
     { title: "State", fill: (cell, { state }) => fillState(cell, state, LEVELS[state]) },
     { title: "Leader", kind: "mono", text: ({ leader }) => leader },
     { title: "Members", kind: "mono", text: ({ members }) => members },
+    { title: "Shared by", kind: "mono", text: ({ shards }) => (shards ? shardsText(shards) : "–") },
   ]);
   private readonly none = createElement("p", {
     class: "empty",
@@ -50,7 +52,10 @@ export class Groups {
     );
     const wanted = this.filter.value.trim().toLowerCase();
     const matching = rows.filter((group) =>
-      `${group.name} ${group.state} ${group.leader}`.toLowerCase().includes(wanted),
+      [group.name, group.state, group.leader, ...(group.shards ?? [])]
+        .join(" ")
+        .toLowerCase()
+        .includes(wanted),
     );
     const all = count(groupCount);
     const some = `${count(matching.length)} of ${all}`;

@@ -1,4 +1,5 @@
 /** Describes the cluster's health. */
+import { groupText } from "../../format.ts";
 import type { View } from "../types.ts";
 import { pluralize } from "./format.ts";
 
@@ -11,7 +12,7 @@ export function problemsOf({ nodes, groups, reasons, problems: polled }: View): 
   const problems = new Set([
     ...gone.map(({ name }) => `node ${name} is unreachable`),
     ...polled,
-    ...lost.map(({ name }) => `group ${name} has no leader`),
+    ...lost.map((group) => `group ${groupText(group)} has no leader`),
   ]);
   return [
     ...[...problems].map((problem) => `${problem.charAt(0).toUpperCase()}${problem.slice(1)}.`),

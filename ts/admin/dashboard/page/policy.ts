@@ -1,5 +1,5 @@
 /** The part of a keyspace's page that explains its shards. */
-import { snapshotText, transferText } from "../../format.ts";
+import { shardsText, snapshotText, transferText } from "../../format.ts";
 import type { KeyspaceSummary, View } from "../types.ts";
 import { byId, createElement, KeyedList, makeScrollable, setText } from "./dom.ts";
 import { moment, policyText, withHosts } from "./format.ts";
@@ -20,18 +20,25 @@ export class Policy {
     makeScrollable(byId("decisions-box"), "Latest changes of shards and leaders");
   }
 
-  update({ name, policy, decisions: decided = [] }: KeyspaceSummary, view: View): void {
-    const moves = view.happenings.filter(({ keyspace }) => keyspace === name).slice(-MOVES_SHOWN);
+  update({ name, policy, shards, decisions: decided = [] }: KeyspaceSummary, view: View): void {
+    const shared = new Set(shards.flatMap(({ sharedGroup }) => sharedGroup ?? []));
+    const moves = view.happenings
+      .filter(({ keyspace, sharedGroup = "" }) => keyspace === name || shared.has(sharedGroup))
+      .slice(-MOVES_SHOWN);
     const decisions = [...decided, ...moves].sort((a, b) => a.at - b.at);
     const busy = view.busyShards.filter(({ keyspace }) => keyspace === name);
     const reasons = busy.map(({ shard, reason }) => `${shard} stays as it is: ${reason}.`);
     const work = [
       ...view.transfers.filter(({ keyspace }) => keyspace === name).map(transferText),
-      ...view.snapshots.filter(({ group }) => isShardOf(name, group)).map(snapshotText),
+      ...view.snapshots
+        .filter(({ group }) => isShardOf(name, group) || shared.has(group))
+        .map(snapshotText),
     ];
     if (work.length > 0) reasons.unshift(`In progress: ${work.join("; ")}.`);
     setText(byId("busy-shards"), withHosts(reasons.join(" "), view));
-    const rule = policyText(policy, view.loadInterval);
+    const rule = [policyText(policy, view.loadInterval), ...sharingOf(name, shared, view)].join(
+      " ",
+    );
     setText(byId("policy"), decisions.length === 0 ? rule : `${rule} Latest changes:`);
     byId("decisions-box").hidden = decisions.length === 0;
     this.decisions.update(
@@ -43,6 +50,14 @@ export class Policy {
       },
     );
   }
+}
+
+/** One sentence for each of these groups that also has shards of other keyspaces. */
+function sharingOf(keyspace: string, shared: ReadonlySet<string>, { groups }: View): string[] {
+  return groups.flatMap(({ name, shards = [] }) => {
+    const others = shared.has(name) ? shards.filter((it) => !isShardOf(keyspace, it)) : [];
+    return others.length === 0 ? [] : `It shares the group ${name} with ${shardsText(others)}.`;
+  });
 }
 
 /** A shard's name is that of its keyspace, an underscore and its first hash. */

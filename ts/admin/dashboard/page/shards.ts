@@ -236,6 +236,7 @@ function shardTable(keyspace: string, showsReportedSize: boolean): Table<ShardRo
       kind: "mono",
       text: ({ leader }) => leader ?? "–",
     },
+    { title: "Shared group", kind: "mono", text: ({ sharedGroup }) => sharedGroup ?? "–" },
   ]);
 }
 

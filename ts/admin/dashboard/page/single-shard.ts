@@ -1,5 +1,5 @@
 /** The view of a keyspace with one shard, whose hash range would be one block of colour. */
-import type { KeyspaceSummary, NodeSummary, View } from "../types.ts";
+import type { KeyspaceSummary, NodeSummary, ShardSummary, View } from "../types.ts";
 import { totalOf } from "./cells.ts";
 import { byId, makeScrollable } from "./dom.ts";
 import { age, compact, per, shortName } from "./format.ts";
@@ -57,15 +57,17 @@ export class SingleShard {
       detail: `${growth === 0 ? "no change" : change} ${period}`,
       series: keys,
     });
-    const replicas = replicasOf(shards[0]?.name, view);
+    const replicas = replicasOf(shards[0], view);
     byId("replicas").hidden = replicas.length === 0;
     this.replicas.update(replicas, (replica) => replica.name);
   }
 }
 
 /** Empty if the shard is beyond the limit of listed groups. */
-function replicasOf(shard: string | undefined, { groups, nodes }: View): Replica[] {
-  const group = groups.find(({ name }) => name === shard);
+function replicasOf(shard: ShardSummary | undefined, { groups, nodes }: View): Replica[] {
+  const group =
+    groups.find(({ name }) => name === shard?.name) ??
+    groups.find(({ name }) => name === shard?.sharedGroup);
   if (group === undefined) return [];
   const roleOf = (node: string) => {
     if (group.state === "unknown") return group.members.includes(node) ? "unknown" : undefined;

@@ -24,17 +24,25 @@ const COLUMNS: readonly Column<GroupView>[] = [
   { title: "VOTERS", value: voters },
 ];
 
+/** The number in the name of a shard's shared group, which is all that differs. */
+export const SHARED_GROUP: Column<Pick<GroupView, "sharedGroup">> = {
+  title: "SHARED",
+  value: ({ sharedGroup }) => sharedGroup?.split(".").at(-1) ?? "-",
+};
+
 export const groups: CliCommand = {
   name: "groups",
   parameters: "",
   summary: "list consensus groups: leader, voters, state",
   details:
-    "Each shard is a group of the same name. VOTERS omits the node- prefix. After the current " +
-    "voters, +NODE is joining and -NODE is leaving.",
+    "Each shard has a row. Those with the same number N under SHARED are in one Raft group, " +
+    "RaftKV.Shared.N. VOTERS omits the node- prefix. After the current voters, +NODE is joining " +
+    "and -NODE is leaving.",
   async run({ server, screen, json }) {
     const views = await server.read<GroupView[]>("groups");
+    const isShared = views.some(({ sharedGroup }) => sharedGroup);
     if (json) screen.json(views);
-    else screen.table(COLUMNS, views, "no groups");
+    else screen.table(isShared ? [...COLUMNS, SHARED_GROUP] : COLUMNS, views, "no groups");
     return EXIT.good;
   },
 };

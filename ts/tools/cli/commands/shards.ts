@@ -3,6 +3,7 @@ import type { ShardInformation } from "../../../admin/types.ts";
 import { type CliCommand, EXIT } from "../command.ts";
 import { compact, count, rangeBar, shortName, storedBytes } from "../format.ts";
 import type { Column } from "../screen.ts";
+import { SHARED_GROUP } from "./groups.ts";
 
 const BAND_WIDTH = 16;
 
@@ -37,10 +38,13 @@ export const shards: CliCommand = {
   summary: "list shards: range, keys, size, load, leader",
   details:
     "Size and load are in the units of the keyspace's own code. With the automatic policy, " +
-    "STORED shows a shard's bytes and the limit at which it splits.",
+    "STORED shows a shard's bytes and the limit at which it splits, and SHARED the number of " +
+    "the Raft group that it shares with others.",
   async run({ server, screen, json, positionals: [keyspace] }) {
     const views = await server.read<ShardInformation[]>("shards", { keyspace });
-    const columns = views.some(({ stored }) => stored) ? [...COLUMNS, STORED] : COLUMNS;
+    const columns = [...COLUMNS];
+    if (views.some(({ stored }) => stored)) columns.push(STORED);
+    if (views.some(({ sharedGroup }) => sharedGroup)) columns.push(SHARED_GROUP);
     if (json) screen.json(views);
     else screen.table(columns, views, "no shards yet");
     return EXIT.good;

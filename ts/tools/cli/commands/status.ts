@@ -1,6 +1,7 @@
 /** `raft-kv status` */
 
 import {
+  groupText,
   restorePointsText,
   snapshotText,
   spanText,
@@ -25,6 +26,8 @@ import type { Column, Line, Screen } from "../screen.ts";
 
 /** The clients that the text lists. */
 const CLIENT_ROWS_MAX = 10;
+/** The shared groups that the text lists. */
+const SHARED_ROWS_MAX = 5;
 /** The groups without a leader that the text names. */
 const LEADERLESS_NAMED_MAX = 3;
 
@@ -67,6 +70,7 @@ export const status: CliCommand = {
       ["served by", `${view.node}, raft-kv ${view.version}`],
       ["storage", storageSummary(view.storage)],
     ];
+    rows.push(...sharingRows(view));
     if (view.upgrade !== undefined) rows.push(["upgrade", upgradeText(view.upgrade)]);
     if (view.fullestShard !== undefined) {
       const { name, ...stored } = view.fullestShard;
@@ -141,6 +145,13 @@ function summarize(problems: readonly string[]): readonly string[] {
     ...problems.filter((problem) => groupOf(problem) === undefined),
     `${count(names.length)} groups have no leader, such as ${some}; raft-kv groups lists them`,
   ];
+}
+
+function sharingRows({ sharedGroups = [] }: StatusView): (readonly [string, string])[] {
+  const texts = sharedGroups.slice(0, SHARED_ROWS_MAX).map(groupText);
+  const left = sharedGroups.length - texts.length;
+  if (left > 0) texts.push(`${count(left)} more: raft-kv groups lists them`);
+  return texts.map((text, at) => [at === 0 ? "shared" : "", text]);
 }
 
 function pointRows(screen: Screen, view: RestorePointsView): (readonly [string, ...Line])[] {
