@@ -77,20 +77,25 @@ export async function measureIdleMembers(
   }
 }
 
-/** Returns the CPU usage of three members that each have a worker on every one of many empty queues. */
+/**
+ * Three members in turn start a worker on every one of many empty queues. Returns the time that this
+ * takes, and each member's CPU usage once it is idle.
+ */
 export async function measureIdleQueues(
   directory: string,
   { queues, watchMs, waits }: { queues: number; watchMs: number; waits: boolean },
-): Promise<number[]> {
+): Promise<{ openSeconds: number; cpu: number[] }> {
   const seeds = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
   const members = seeds.map((listen, at) => {
     return new Member({ dataDir: join(directory, `queues-${at}`), listen, seeds });
   });
   try {
     await Promise.all(members.map((member) => member.start([])));
+    const start = performance.now();
     for (const member of members) await member.request({ call: "workQueues", groups: queues });
+    const openSeconds = (performance.now() - start) / 1000;
     if (waits) await sleep(IDLE_AFTER_MS);
-    return await cpuPercent(members, watchMs);
+    return { openSeconds, cpu: await cpuPercent(members, watchMs) };
   } finally {
     await Promise.all(members.map((member) => member.kill()));
   }

@@ -98,19 +98,24 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
   };
   const openStores = async (data: DataSet): Promise<KeyValueStore> => {
     if (data.stores === undefined) return open(nameOf(data), data);
-    const names = Array.from({ length: data.stores }, (_, at) => `${nameOf(data)}-${at}`);
-    const stores = await Promise.all(names.map((name) => open(name, data)));
-    const storeOf = (key: string) => stores[numberOf(key) % stores.length] as KeyValueStore;
+    const storeOf = await openEach(data, (name) => open(name, data));
     return {
       get: (key) => storeOf(key).get(key),
       set: (key, value) => storeOf(key).set(key, value),
     };
   };
   const openQuotas = async (data: DataSet): Promise<Quotas> => {
-    const name = nameOf(data);
-    const quotas = await (data.model ? openModel(kv, name, data.model) : openModule(kv, name));
-    await waitUntilSettled(kv, name, replicas);
-    return quotas;
+    const openOne = async (name: string) => {
+      const quotas = await (data.model ? openModel(kv, name, data.model) : openModule(kv, name));
+      await waitUntilSettled(kv, name, replicas);
+      return quotas;
+    };
+    if (data.stores === undefined) return openOne(nameOf(data));
+    const quotasOf = await openEach(data, openOne);
+    return {
+      use: (key, note) => quotasOf(key).use(key, note),
+      read: (key) => quotasOf(key).read(key),
+    };
   };
   const openServiceState = async (): Promise<ServiceState> => {
     const [sessions, limiter] = await Promise.all([
@@ -128,6 +133,16 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
   const openBank = async (data: DataSet) =>
     raftKvBank(kv, nameOf(data), await open(nameOf(data), data));
   return { openStore: openStores, openQuotas, openServiceState, openBank };
+}
+
+/** Opens the keyspaces among which a data set is divided, and returns the one for each key. */
+async function openEach<T>(
+  data: DataSet,
+  open: (name: string) => Promise<T>,
+): Promise<(key: string) => T> {
+  const names = Array.from({ length: data.stores ?? 1 }, (_, at) => `${nameOf(data)}-${at}`);
+  const opened = await Promise.all(names.map(open));
+  return (key) => opened[numberOf(key) % opened.length] as T;
 }
 
 async function openModule(kv: RaftKVFunctions, name: string): Promise<Quotas> {

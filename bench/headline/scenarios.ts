@@ -7,7 +7,7 @@ export interface DataSet {
   readonly keys: number;
   /** A fixed number of shards. Without it, the store has default options. */
   readonly shards?: number;
-  /** The number of stores among which raft-kv divides the keys, if there are several. */
+  /** The number of keyspaces among which raft-kv divides the keys, if there are several. */
   readonly stores?: number;
   /** Whether the values are quotas, and each write is the application's own command. */
   readonly hasQuotas?: boolean;
@@ -283,11 +283,20 @@ export const SCENARIOS: readonly Scenario[] = [
   ownCommand("command", SMALL_DATA.keys, throughput("members", 2)),
   ...MODEL_SCENARIOS,
   {
-    ...mix("stores8", 0, 32, throughput("members", 0.9)),
+    ...mix("stores8", 0, 32, throughput("members", 1.4), {
+      ...throughput("members", 0.85),
+      isToBaseline: true,
+    }),
     title: "Writes, 32 callers per process, eight stores",
     group: "further",
     data: { ...SMALL_DATA, stores: 8 },
+    baseline: { label: "one store", data: SMALL_DATA },
     contenders: ["members", "clients", "redis"],
+  },
+  {
+    ...ownCommand("commands8", SMALL_DATA.keys, throughput("members", 1.3)),
+    title: "Own command or Lua script, 32 callers per process, eight keyspaces",
+    data: { ...SMALL_DATA, hasQuotas: true, stores: 8 },
   },
   ...[1, 3, 6].map((shards) => fixedShards(shards)),
   fixedShards(16, throughput("members", 0.5)),

@@ -32,15 +32,19 @@ export const idle: Workload = {
 
 export const idleQueues: Workload = {
   name: "idle-queues",
-  title: "CPU of three processes with workers on many empty queues",
+  title: "three processes with workers on many empty queues: time to open, and idle CPU",
   run: async ({ directory, extent }) => {
     const [queues, waits] = [extent.idleGroups, extent.name !== "tiny"];
     // A tenth of the queues poll every 30 s, so only a multiple of that gives the mean.
     const watchMs = waits ? 60_000 : 250;
-    const values = await measureIdleQueues(directory, { queues, watchMs, waits });
-    const what = `CPU of the busiest process, ${queues} idle queues with workers`;
-    const measure = { what, unit: "% of a core", values: [Math.max(...values)], goal: 5 };
-    return { cases: [], measures: [measure] };
+    const { openSeconds, cpu } = await measureIdleQueues(directory, { queues, watchMs, waits });
+    const [of, unit] = [`${queues} idle queues with workers`, "% of a core"];
+    const measures: Measure[] = [
+      { what: `opening ${queues} queues on three members`, unit: "s", values: [openSeconds] },
+      { what: `CPU of the busiest process, ${of}`, unit, values: [Math.max(...cpu)], goal: 5 },
+      { what: `CPU of all three, ${of}`, unit, values: [cpu.reduce((sum, it) => sum + it)] },
+    ];
+    return { cases: [], measures };
   },
 };
 

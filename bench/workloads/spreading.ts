@@ -1,4 +1,4 @@
-/** The automatic policy under expensive commands: it spreads them, and later gathers them again. */
+/** The automatic policy under expensive commands: it spreads them, and later merges them again. */
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { startNodes, until } from "../contenders/cluster.ts";
