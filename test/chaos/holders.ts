@@ -7,6 +7,7 @@ import { eventually, sleep } from "../integration/node/support/waiting.ts";
 import type { GroupInfo } from "../integration/process/support/cluster.ts";
 import { type ActiveFault, withTimeout } from "./nemesis.ts";
 import type { Settings } from "./run.ts";
+import { automatic, Sharing } from "./sharing.ts";
 import { ChaosNode } from "./support/chaos-node.ts";
 import { checkHistories, readHistories } from "./support/histories.ts";
 import { Rollout } from "./support/rollout.ts";
@@ -14,6 +15,7 @@ import { Testbed } from "./support/testbed.ts";
 
 const SHARED_PROCESSES = 3;
 const KEYS = { registers: 8, counters: 4, keyspaces: ["moving", "still"] };
+const POLICIES = Object.entries({ moving: automatic(3), still: automatic(1) });
 const CALL_OPTIONS = { timeout: 500, retry: 2, retryInterval: 200 };
 const PATIENT = { timeout: 1_000, retry: 30, retryInterval: 200 };
 /** Few writes and many reads, or leaders would grant no leases. One register has a TTL. */
@@ -65,7 +67,7 @@ class HolderRun {
   private readonly histories: string[] = [];
   /** The latest counts of each process that has run, by its id. */
   private readonly leasedReads = new Map<number | undefined, LeasedReads>();
-  private isSplitting = false;
+  private readonly sharing = new Sharing(() => this.sharedMember(), ["moving"]);
 
   /** A fault returns `undefined` if this machine or layout does not support it. */
   private readonly faults: Record<string, () => Promise<ActiveFault | undefined>> = {
@@ -88,11 +90,12 @@ class HolderRun {
     partition: async () => this.partition(),
     "wall clock": async () => this.moveClock(),
     "split and merge": async () => {
-      await this.setSplitting(true);
+      await this.setPolicy({ maxShards: 3, maxKeysPerShard: 4 });
       await this.waitForShards((count) => count > 1);
       const end = async () => {
-        await this.setSplitting(false);
+        await this.setPolicy({ maxShards: 3, maxKeysPerShard: 1_000_000 });
         await this.waitForShards((count) => count === 1);
+        await this.setPolicy(automatic(3));
       };
       return { what: "split and merged shards", end };
     },
@@ -123,6 +126,7 @@ class HolderRun {
     await Promise.all([this.shared[0]!, ...this.members].map((node) => node.activate()));
     for (const node of this.processes) await this.begin(node);
     await this.injectFaults();
+    await this.sharing.finish(this.settings.say);
     await this.waitForLocalReads();
     for (const node of this.processes) await node.call("stopWork");
     const unread: string[] = [];
@@ -146,7 +150,7 @@ class HolderRun {
   private async begin(node: ChaosNode): Promise<void> {
     if (!node.isRunning) await node.activate();
     await node.call("useStore", "moving");
-    await node.call("open", this.policies(), true);
+    await node.call("open", POLICIES, true);
     await node.call("work", { ...WORK, readEvery: READ_EVERY_MS });
   }
 
@@ -166,6 +170,7 @@ class HolderRun {
       const order = names.map((name) => ({ name, at: this.random() }));
       for (const { name } of order.sort((a, b) => a.at - b.at)) {
         await this.waitForLocalReads();
+        await this.sharing.startMoves();
         const fault = await this.faults[name]!();
         if (fault === undefined) {
           say(`skipped: ${name}`);
@@ -291,16 +296,8 @@ class HolderRun {
     return { what: "transferred the leaders", end: async () => undefined };
   }
 
-  private policies(): readonly (readonly [string, unknown])[] {
-    return [
-      ["moving", { maxShards: 3, maxKeysPerShard: this.isSplitting ? 4 : 1_000_000 }],
-      ["still", { maxShards: 1 }],
-    ];
-  }
-
-  private async setSplitting(isSplitting: boolean): Promise<void> {
-    this.isSplitting = isSplitting;
-    await this.shared[0]!.call("kv.setKeyspacePolicy", ...this.policies()[0]!);
+  private async setPolicy(policy: object): Promise<void> {
+    await this.shared[0]!.call("kv.setKeyspacePolicy", "moving", policy);
   }
 
   private async waitForShards(isWanted: (count: number) => boolean): Promise<void> {

@@ -24,6 +24,7 @@ import {
 } from "./nemesis.ts";
 import { checkProgress } from "./progress.ts";
 import { PointDestination } from "./restore-points.ts";
+import { automatic, Sharing } from "./sharing.ts";
 import { archiveOptions } from "./shop/backups/archive.ts";
 import { shopPolicies } from "./shop/shop.ts";
 import { ShopSupervisor } from "./shop/supervisor.ts";
@@ -67,6 +68,7 @@ export interface Settings {
 
 const KEYS = { registers: 16, counters: 8, keyspaces: ["moving", "still"] };
 const FEW_KEYS_PER_SHARD = 6;
+const POLICIES = Object.entries({ moving: automatic(16), still: automatic(1) });
 const WORK = { ...KEYS, clients: 5, pause: 25, ballast: 1_000 };
 /** Few writes and many reads, or leaders would grant no leases. One register has a TTL. */
 const READ_HEAVY_WORK = { clients: 2, readEvery: 8, ttl: 800 };
@@ -139,7 +141,11 @@ class Run implements ChaosCluster {
   private readonly points: PointDestination | undefined;
   private readonly shop: ShopSupervisor | undefined;
   private isFounding = false;
-  private isSplitting = false;
+  private readonly sharing: Sharing;
+  /** Counts the splitting faults from the seed. Under an odd one, the halves stay in the shared group. */
+  private splits: number;
+  /** Whether the last of them has left an explicit policy, which keeps the keyspace from sharing. */
+  private hasExplicitPolicy = false;
   /** If replicas moved, several of them may have served one node's stale queries. */
   private haveReplicasMoved = false;
   private readonly outages: Outage[] = [];
@@ -165,6 +171,11 @@ class Run implements ChaosCluster {
       return new ChaosNode(at, zone, { ...nodeEnv, environment }, options);
     });
     this.shop = settings.shop ? new ShopSupervisor(this.nodes, testbed.directory) : undefined;
+    this.splits = settings.seed;
+    const { queue, indexes, shop } = settings;
+    const own = [queue && "jobs", indexes && "users", shop && "products", shop && "packing"];
+    const moved = ["moving", ...own.filter((name) => typeof name === "string")];
+    this.sharing = new Sharing(() => this.nodes[0]!, moved);
   }
 
   /** A node without replicas holds no read lease, and starts after the others. */
@@ -177,6 +188,8 @@ class Run implements ChaosCluster {
     await waitForReplication(this.nodes, this.settings.nodes);
     this.settings.say(`${this.nodes.length} nodes are up`);
     await this.injectFaults();
+    await this.resumeSharing();
+    await this.sharing.finish(this.settings.say);
     await this.waitForLocalReads();
     const ofShop = (await this.shop?.finish(this.settings.say)) ?? [];
     const unread = await this.quiesce();
@@ -239,14 +252,27 @@ class Run implements ChaosCluster {
     this.instance.build = undefined;
     await this.instance.activate();
     await this.chooseModules(this.instance);
-    await this.instance.call("open", this.policies(), this.hasLocalReads);
+    await this.instance.call("open", POLICIES, this.hasLocalReads);
     return this.instance;
   }
 
   async setSplitting(isSplitting: boolean): Promise<void> {
-    this.isSplitting = isSplitting;
-    const [policy] = this.policies();
-    const policies = [policy!, ...Object.entries(this.shop ? shopPolicies(isSplitting) : {})];
+    if (isSplitting) this.hasExplicitPolicy = this.splits++ % 2 === 0;
+    const moving = this.hasExplicitPolicy
+      ? { maxShards: 16, maxKeysPerShard: isSplitting ? FEW_KEYS_PER_SHARD : 1_000_000 }
+      : automatic(16, isSplitting ? 4 : 1);
+    await this.setPolicies({ moving, ...(this.shop && shopPolicies(isSplitting)) });
+  }
+
+  /** An explicit policy merges at once, so it stays until the cluster has recovered. */
+  private async resumeSharing(): Promise<void> {
+    if (!this.hasExplicitPolicy) return;
+    this.hasExplicitPolicy = false;
+    await this.setPolicies(Object.fromEntries(POLICIES));
+  }
+
+  private async setPolicies(byKeyspace: Readonly<Record<string, unknown>>): Promise<void> {
+    const policies = Object.entries(byKeyspace);
     const calls = this.nodes
       .filter(({ isRunning }) => isRunning)
       .map((node) => Promise.all(policies.map((it) => node.call("kv.setKeyspacePolicy", ...it))));
@@ -273,19 +299,11 @@ class Run implements ChaosCluster {
     return this.nodes.slice(0, this.settings.nodes);
   }
 
-  private policies(): readonly (readonly [string, unknown])[] {
-    const maxKeysPerShard = this.isSplitting ? FEW_KEYS_PER_SHARD : 1_000_000;
-    return [
-      ["moving", { maxShards: 16, maxKeysPerShard }],
-      ["still", { maxShards: 1 }],
-    ];
-  }
-
   async begin(node: ChaosNode): Promise<void> {
     const isServing = node.index < this.settings.nodes;
     if (!node.isRunning) await node.activate();
     await this.chooseModules(node);
-    if (isServing) await node.call("open", this.policies(), this.hasLocalReads);
+    if (isServing) await node.call("open", POLICIES, this.hasLocalReads);
     await this.work(node);
   }
 
@@ -425,6 +443,10 @@ class Run implements ChaosCluster {
   private async injectAndHeal(faults: readonly Fault[]): Promise<string[]> {
     const begun: ActiveFault[] = [];
     if (faults.some(({ movesReplicas }) => movesReplicas)) this.haveReplicasMoved = true;
+    await this.resumeSharing();
+    // These faults begin with a fully replicated cluster, which a move's new group is not.
+    if (!faults.some((it) => it.movesReplicas || it === failMinority))
+      await this.sharing.startMoves();
     this.shop?.archive?.copyDuring(faults);
     for (const fault of faults) begun.push(await fault.begin(this));
     for (const { outage, haveReplicasMoved } of begun) {
@@ -507,7 +529,10 @@ class Run implements ChaosCluster {
     if (this.hasLocalReads)
       this.settings.say(`reads on followers: ${JSON.stringify(this.totalReads())}`);
     const start = performance.now();
-    const haveMoved = this.haveReplicasMoved || this.nodes.some(({ hasSeenPurge }) => hasSeenPurge);
+    const haveMoved =
+      this.haveReplicasMoved ||
+      this.sharing.hasMoved("still_0") ||
+      this.nodes.some(({ hasSeenPurge }) => hasSeenPurge);
     const faults = checkHistories(histories, directory, haveMoved ? [] : ["still"]);
     const seconds = ((performance.now() - start) / 1000).toFixed(1);
     const keys = histories.operations.size;

@@ -36,6 +36,7 @@ let storeName;
 
 /** The share of reads that are listings, and of writes that a listing overlaps. */
 const LISTED = 0.2;
+const SHARING_LEVEL = 5;
 /** About as long as a slow commit. */
 const COMMIT_MS = 8;
 
@@ -310,6 +311,25 @@ function memberCore() {
   return options.shared ? gateway().core.localMember : node.fleet.lifecycle.core();
 }
 
+/** The directory's shards with their Raft groups, or `null` while the feature level forbids sharing. */
+function placedShards() {
+  const { features, fleet, keyspaces } = memberCore();
+  if (!features.isEnabled(SHARING_LEVEL)) return null;
+  const shards = [...keyspaces.directory.keyspaces.values()].flatMap((it) => it.shards);
+  return shards.map(({ name, group: id }) => {
+    const raftGroup = fleet.groups.byId(id)?.sharedGroup ?? id;
+    return { name, id, raftGroup, together: fleet.groups.byId(raftGroup)?.shards?.length ?? 1 };
+  });
+}
+
+/** Starts a move as the planner does. */
+async function move(shard, group, sharing) {
+  const core = memberCore();
+  const lease = { node: core.nodeId, now: Date.now(), lockPeriod: 0 };
+  const command = { type: "move", shard, group, sharing, ...lease };
+  await core.command(core.group("RaftKV.Keyspaces").id, command, ONCE_BY_GROUP);
+}
+
 let work;
 let transactions;
 let client;
@@ -411,6 +431,8 @@ serve(node, {
   },
   untilServed: (keys, limit) => untilServed(commandsOfAll(keys), limit),
   groups: () => groupsOf(node, memberCore()),
+  placedShards,
+  move,
   transferLeader: async (group, to) => {
     await memberCore().engine.transferLeader(group, to);
   },

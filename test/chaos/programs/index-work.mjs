@@ -21,6 +21,8 @@ const POLL_MS = 200;
 
 const pick = (items) => items[Math.floor(Math.random() * items.length)];
 const policyOf = (maxKeysPerShard) => ({ minShards: 2, maxShards: 5, maxKeysPerShard });
+/** Under this policy the store's shards share a group, and the run moves one out and in. */
+const SHARING = { kind: "automatic", minShards: 2, maxShards: 5 };
 
 const MODEL = {
   initial: () => ({ team: TEAMS[0] }),
@@ -46,11 +48,14 @@ const MODEL = {
 export class IndexWork {
   static async open({ defineModel, openStore }, kv, isClient) {
     const declared = isClient ? {} : { indexes: INDEXES };
-    const policy = policyOf(1);
     const people = await kv.openKeyspace("people", defineModel({ ...MODEL, ...declared }), {
-      policy,
+      policy: policyOf(1),
     });
-    return new IndexWork(kv, people, await openStore({ kv, name: "users", policy, ...declared }));
+    return new IndexWork(
+      kv,
+      people,
+      await openStore({ kv, name: "users", policy: SHARING, ...declared }),
+    );
   }
 
   constructor(kv, people, store) {
@@ -195,7 +200,8 @@ export class IndexWork {
     const counts = [];
     for (const name of ["people", "users"]) {
       counts.push((await this.kv.shards(name)).length);
-      await this.kv.setKeyspacePolicy(name, policyOf(this.isSplitting ? 1 : 1_000));
+      const resting = name === "users" ? SHARING : policyOf(1_000);
+      await this.kv.setKeyspacePolicy(name, this.isSplitting ? policyOf(1) : resting);
     }
     return counts.join(" and ");
   }

@@ -20,12 +20,19 @@ export const KEYSPACES = [
 /** The handles of all keyspaces. The catalog is open unless some process may run 0.5.0. */
 export type Shop = Awaited<ReturnType<typeof openShop>> & { readonly catalog?: Catalog };
 
-/** The policies of the keyspaces that faults split and merge. The others have the default. */
+/**
+ * The policies of the keyspaces that faults split and merge. The others have the default, and share a
+ * group. So do the orders between those faults, while the accounts keep groups of their own.
+ */
 export function shopPolicies(isSplitting: boolean) {
   const maxKeysPerShard = isSplitting ? 2 : 1_000_000;
   return {
     accounts: { minShards: 2, maxShards: 3, maxKeysPerShard },
-    orders: { minShards: 2, maxShards: 3, maxKeysPerShard },
+    orders: {
+      minShards: 2,
+      maxShards: 3,
+      ...(isSplitting ? { maxKeysPerShard } : { kind: "automatic" as const }),
+    },
   };
 }
 
