@@ -257,6 +257,31 @@ describe("the next step", () => {
     expect(again).toMatchObject([{ to: 2 }, { to: 1 }]);
   });
 
+  /** The same input for a shared group with the modules "m" and "own". Only `owners` have the latter. */
+  function shared(given: StepInput, owners: number[], state: FleetNode["state"] = "active") {
+    const shards = ["m", "own"].map((module, at) => ({ id: 100 + at, module }));
+    const nodes = new Map(given.fleet.nodes);
+    for (const id of owners) nodes.set(id, { ...nodes.get(id)!, modules: ["m", "own"] });
+    nodes.set(given.node, { ...nodes.get(given.node)!, state });
+    return { ...given, fleet: { ...given.fleet, nodes }, group: { ...given.group, shards } };
+  }
+
+  test("keeps a shared group from a preferred leader that would serve fewer of its shards", () => {
+    const given = input([1, 2, 3], [], { confirmed: true, node: 2 });
+    expect(nextStep(shared(given, [2]))).toEqual({ type: "done" });
+    expect(nextStep(shared(given, [1, 2]))).toEqual({ type: "transfer", to: 1 });
+    expect(nextStep(shared(given, []))).toEqual({ type: "transfer", to: 1 });
+  });
+
+  test("a shared group's departing leader looks for a successor with all its modules", () => {
+    const given = input([1, 2, 4], [], { node: 4 });
+    expect(nextStep(shared(given, [2, 4]))).toEqual({ type: "transfer", to: 2 });
+    expect(nextStep(shared(given, [3, 4]))).toMatchObject({ type: "addLearner" });
+    expect(nextStep(shared(given, [4]))).toMatchObject({ type: "wait" });
+    expect(nextStep(shared(given, [3, 4], "leaving"))).toMatchObject({ type: "addLearner" });
+    expect(nextStep(shared(given, [4], "leaving"))).toMatchObject({ to: 1, abandons: true });
+  });
+
   test("keeps a reachable node in the fleet group while it may vote in the directory", () => {
     const given = input([1, 2, 3], [4]);
     const group = { ...given.group, id: FLEET_GROUP, leaving: [4] };

@@ -31,7 +31,7 @@ export interface FleetGroup extends GroupOverrides {
   readonly preferred?: number;
   /**
    * Equals `preferred` if leader spreading chose it. Snapshots from before 0.3.0 may lack this field,
-   * so no command's effect may depend on it.
+   * so a command's effect may depend on it only in a shared group.
    */
   readonly spreadTo?: number;
   /**

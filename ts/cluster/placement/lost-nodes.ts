@@ -3,7 +3,7 @@ import { isInMemory } from "../../base/durability.ts";
 import { DEPARTED_NODES } from "../../base/limits.ts";
 import { type FleetGroup, isPartOf } from "./group.ts";
 import type { Gap, Gaps } from "./recovery-gaps.ts";
-import { type FleetState, groupById, withGroup, withoutReplica } from "./state.ts";
+import { type FleetState, raftGroupById, withGroup, withoutReplica } from "./state.ts";
 
 /** Recoveries per group whose lost log ranges the fleet records. */
 const GAPS_MAX = 8;
@@ -32,14 +32,14 @@ export function isLost(group: FleetGroup | undefined): boolean {
 
 /** Makes a node with an orphan replica the only member of a lost group. */
 export function adoptOrphan(state: FleetState, id: number, node: number): FleetState {
-  const group = groupById(state, id);
+  const group = raftGroupById(state, id);
   if (group === undefined || !isLost(group) || !state.nodes.has(node)) return state;
   return withGroup(state, { ...group, members: [node], version: group.version + 1 });
 }
 
 /** Records that a recovery may have replaced a group's entries after index `to`. */
 export function recordRewind(state: FleetState, id: number, to: number, gap?: Gap): FleetState {
-  const group = groupById(state, id);
+  const group = raftGroupById(state, id);
   if (group === undefined) return state;
   const rewound = { times: (group.rewound?.times ?? 0) + 1, to };
   const given = gap && { gaps: [...(group.gaps ?? []), gap].slice(-GAPS_MAX) };

@@ -4,7 +4,8 @@
  */
 
 import type { AddGroup } from "./commands.ts";
-import { type FleetGroup, isPinned, isSharedGroup, placedIn } from "./group.ts";
+import { type FleetGroup, isPinned, isSharedGroup, placedIn, type SharedShard } from "./group.ts";
+import { eligibleVoters, lacksDiskFor, mustVacate } from "./safety.ts";
 import {
   type FleetNode,
   type FleetState,
@@ -14,6 +15,7 @@ import {
   withGroup,
 } from "./state.ts";
 import { firstTarget, majority, withPreferredFirst } from "./targets.ts";
+import { firstVoters, type PlacedGroup } from "./voters.ts";
 
 /** The module of a shared group's own record, and the start of its name. */
 export const SHARED_NAME = "RaftKV.Shared";
@@ -42,11 +44,22 @@ export function hasOptions(group: SharedOptions, wanted: SharedOptions): boolean
   );
 }
 
-/** The modules of a shared group's shards that some reachable node has bound. */
-export function servedModules({ nodes }: FleetState, { shards = [] }: FleetGroup): string[] {
-  const reachable = [...nodes.values()].filter((node) => node.unreachableSince === null);
-  const modules = shards.map(({ module }) => module);
-  return modules.filter((module) => reachable.some((node) => hasModule(node, module)));
+/** A shared group's shards, except those that no node could lead, here or in another group. */
+export function neededShards(state: FleetState, group: FleetGroup): SharedShard[] {
+  const able = [...state.nodes.values()].filter(
+    (node) =>
+      node.state === "active" &&
+      node.unreachableSince === null &&
+      !lacksDiskFor(state, group, node.id),
+  );
+  return (group.shards ?? []).filter(({ module }) => able.some((node) => hasModule(node, module)));
+}
+
+/** Whether a voter can go on leading a shared group, for all the shards that need a leader. */
+export function servesAll(state: FleetState, group: FleetGroup, id: number): boolean {
+  const node = state.nodes.get(id);
+  if (node === undefined || mustVacate(state, group, id)) return false;
+  return neededShards(state, group).every(({ module }) => hasModule(node, module));
 }
 
 /** The reachable voters of a group, the preferred leader first. */
@@ -56,22 +69,18 @@ export function liveVoters(state: FleetState, { preferred, members }: FleetGroup
     .map((id) => state.nodes.get(id) as FleetNode);
 }
 
-/** The voters that could lead a shared group with this shard in it. None if it cannot enter. */
-export function leadersWith(
-  state: FleetState,
+/** Whether a group is open to a further shard, after `entering` others with names as long. */
+export function hasRoomFor(
   group: FleetGroup,
-  shard: SharedOptions & Pick<FleetGroup, "name" | "module">,
-): number[] {
-  const { shards, manifestBytes = 0, members } = group;
-  if (shards === undefined || group.state !== "active" || isPinned(group)) return [];
-  if (!hasOptions(group, shard) || shards.length >= SHARED_SHARDS_MAX) return [];
-  if (manifestBytes + listedBytes(shard) > MANIFEST_BYTES_MAX) return [];
-  const voters = liveVoters(state, group).filter((node) => hasModule(node, shard.module));
-  if (voters.length === 0 || liveVoters(state, group).length < majority(members.length)) return [];
-  const modules = servedModules(state, group);
-  return voters
-    .filter((node) => modules.every((module) => hasModule(node, module)))
-    .map(({ id }) => id);
+  shard: Pick<FleetGroup, "name">,
+  entering = 0,
+): boolean {
+  const { shards, manifestBytes = 0 } = group;
+  if (shards === undefined || group.state !== "active" || isPinned(group)) return false;
+  return (
+    shards.length + entering < SHARED_SHARDS_MAX &&
+    manifestBytes + (entering + 1) * listedBytes(shard) <= MANIFEST_BYTES_MAX
+  );
 }
 
 /** Shared groups with more shards come first, and older ones among equals. */
@@ -111,9 +120,12 @@ function chooseGroup(state: FleetState, command: AddGroup): FleetGroup | undefin
   if (apart) return undefined;
   const left = groupById(state, replaces)?.sharedGroup;
   const suits = (group: FleetGroup) => {
-    const leaders = leadersWith(state, group, command);
-    if (leader === undefined) return leaders.length > 0;
-    return leaders.includes(leader) && liveVoters(state, group)[0]?.id === leader;
+    if (!hasOptions(group, command) || !hasRoomFor(group, command)) return false;
+    const voters = liveVoters(state, group);
+    if (voters.length < majority(group.members.length)) return false;
+    return (
+      leader === undefined ? voters : voters.filter(({ id }, at) => at === 0 && id === leader)
+    ).some((node) => hasModule(node, command.module) && servesAll(state, group, node.id));
   };
   const groups = state.groups.all().filter((group) => isSharedGroup(group) && group.id !== left);
   const rank = ({ id }: FleetGroup) => (id === into ? 0 : 1);
@@ -142,7 +154,8 @@ function newGroup(state: FleetState, command: AddGroup): FleetGroup | undefined 
   const ids = Array.from({ length: IDS_TRIED_MAX }, (_, skipped) => state.nextGroup + skipped);
   const led = node && ids.find((id) => targetOf(id).members.includes(node.id));
   const id = led ?? state.nextGroup;
-  const { members } = targetOf(id);
+  const placed = targetOf(id).members;
+  const members = placed.length > 0 ? placed : withDrainedLeader(state, { ...common, id }, command);
   if (members.length === 0) return undefined;
   const preferred = led === undefined ? undefined : leader;
   // The first member creates the group, for which it needs the module.
@@ -154,6 +167,16 @@ function newGroup(state: FleetState, command: AddGroup): FleetGroup | undefined 
     ...(preferred !== undefined && { preferred, ...(!pinned && { spreadTo: preferred }) }),
     ...{ version: 1, confirmed: 0, created: false },
   };
+}
+
+/**
+ * The voters for a shard that moves although only drained nodes have its module. It stays with one
+ * of them, so that the group that it leaves can drain.
+ */
+function withDrainedLeader(state: FleetState, group: PlacedGroup, command: AddGroup): number[] {
+  const [leader] = eligibleVoters(state, group, command.module);
+  if (leader === undefined || command.replaces === undefined) return [];
+  return [...new Set([leader.id, ...firstVoters(state, group)])].slice(0, group.replicas);
 }
 
 /** An upper bound on a shard's entry in the manifest. Its descriptor has the keyspace's name five times. */

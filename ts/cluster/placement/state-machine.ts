@@ -24,7 +24,7 @@ import {
   LAST_LEVEL_WITH_TRANSACTIONS,
   nodesBlocking,
 } from "./feature-level.ts";
-import { type FleetGroup, raftGroupOf } from "./group.ts";
+import { type FleetGroup, isSharedGroup, raftGroupOf } from "./group.ts";
 import { adoptOrphan, recordRewind } from "./lost-nodes.ts";
 import { applyNodeCommand, dropIfUnreferenced } from "./node-commands.ts";
 import { applyRestorePointCommand, withHeldGroups } from "./restore-points.ts";
@@ -37,6 +37,7 @@ import {
   type FleetState,
   fleetImage,
   groupById,
+  raftGroupById,
   withGroup,
   withoutReplica,
 } from "./state.ts";
@@ -303,7 +304,8 @@ function removeGroup(state: FleetState, { name, token }: RemoveGroup): Outcome {
     return refuse(next, "NOT_FOUND", `no group ${name}`);
   }
   if (group.state === "removing") return [{ ok: true, group: group.id }, state];
-  if (group.system) return refuse(state, "NOT_FOUND", `group ${name} is not one to be removed`);
+  if (group.system || isSharedGroup(group))
+    return refuse(state, "NOT_FOUND", `group ${name} is not one to be removed`);
   const next =
     group.sharedGroup === undefined ? beginRemoval(state, group) : removeShard(state, group);
   return [{ ok: true, group: group.id }, spendToken(next, group.token)];
@@ -342,7 +344,7 @@ function confirmRemoved(state: FleetState, id: number, node: number): Outcome {
 /** Marks a target as reached. Stale confirmations are ignored. */
 function withConfirmed(state: FleetState, target: ReachedTarget): FleetState {
   const { version, members } = target;
-  const group = groupById(state, target.group);
+  const group = raftGroupById(state, target.group);
   const isCurrent = group?.state === "active" && group.version === version;
   if (!isCurrent || group.confirmed === version || !sameNodes(group.members, members)) return state;
   const confirmed = { ...group, confirmed: version, created: true, leaving: [] };
@@ -352,7 +354,7 @@ function withConfirmed(state: FleetState, target: ReachedTarget): FleetState {
 }
 
 function keepMembers(state: FleetState, { group: id, version, members }: KeepMembers): Outcome {
-  const group = groupById(state, id);
+  const group = raftGroupById(state, id);
   const isCurrent = group?.state === "active" && group.version === version;
   if (!isCurrent || group.confirmed === version || members.length === 0)
     return [{ ok: true }, state];
@@ -368,7 +370,7 @@ function keepMembers(state: FleetState, { group: id, version, members }: KeepMem
 
 function preferLeader(state: FleetState, { name, node, spreads }: PreferLeader): Outcome {
   const named = state.groups.get(name);
-  const group = named && groupById(state, raftGroupOf(named));
+  const group = named && raftGroupById(state, named.id);
   if (group?.state !== "active") return refuse(state, "NOT_FOUND", `there is no group ${name}`);
   const { members, learners, version, confirmed } = group;
   if (!members.includes(node)) {
@@ -394,12 +396,13 @@ function setGroupOptions(state: FleetState, command: SetGroupOptions): Outcome {
   }
   // Balancing reaches the new replica count one step at a time.
   const options = { ...(replicas !== undefined && { replicas }), ...pickOverrides(command) };
+  const ids = new Set(groups);
   let next = state;
-  for (const id of groups) {
-    const group = groupById(next, groupById(next, id)?.sharedGroup ?? id);
+  for (const id of ids) {
+    const group = raftGroupById(next, id);
     if (group?.state !== "active" || group.system) continue;
     // A shard has to leave the others before it can have other options.
-    if (group.shards?.some((shard) => !groups.includes(shard.id))) continue;
+    if (group.shards?.some((shard) => !ids.has(shard.id))) continue;
     const changed = { ...group, ...options };
     // A group cannot switch between memory and disk.
     if (isInMemory(changed) === isInMemory(group)) next = withGroup(next, changed);

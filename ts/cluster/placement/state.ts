@@ -98,6 +98,11 @@ export function groupById({ groups }: FleetState, id: number): FleetGroup | unde
   return groups.byId(id);
 }
 
+/** The Raft group that has this id, or that replicates the shard with it. */
+export function raftGroupById({ groups }: FleetState, id: number): FleetGroup | undefined {
+  return groups.byId(groups.byId(id)?.sharedGroup ?? id);
+}
+
 /**
  * Whether a group's removal is complete, so its replicas may be deleted. False for an id that this
  * state has not allocated yet.

@@ -51,7 +51,7 @@ export interface Shard extends Omit<ShardLoad, "group"> {
   readonly isSettled: boolean;
   /** Whether an operator has chosen its leader, or its members are changing. */
   readonly isPinned: boolean;
-  /** The members that it could move to. A shard that has to be copied for that is not limited to its voters. */
+  /** The members that it could move to. From a shared group it can be copied to any member. */
   readonly transferees: readonly Member[];
   /** The lowest `memory` among its voters that have reported, and whether all have. */
   readonly memory: number;
@@ -61,6 +61,8 @@ export interface Shard extends Omit<ShardLoad, "group"> {
 /** What the automatic policy decides on. */
 export interface ClusterLoad {
   readonly members: ReadonlyMap<number, Member>;
+  /** The active members, also those that have not reported. */
+  readonly nodeCount: number;
   /** By keyspace, in range order. */
   readonly shards: readonly Shard[];
 }
@@ -123,7 +125,8 @@ export function clusterLoad(
       });
     }
   }
-  return { members, shards };
+  const nodeCount = [...fleet.nodes.values()].filter(({ state }) => state === "active").length;
+  return { members, nodeCount, shards };
 }
 
 /** These shards by the id of their Raft group. */
@@ -178,7 +181,7 @@ function transfereesOf(
   able: ReadonlySet<number>,
   members: ClusterLoad["members"],
 ): Member[] {
-  return (sharesGroup({ group }) ? [...members.keys()] : group.members.slice(1))
+  return (group.shards ? [...members.keys()] : group.members.slice(1))
     .filter((id) => id !== leader && able.has(id))
     .flatMap((id) => members.get(id) ?? [])
     .filter(({ isUnfit }) => !isUnfit);

@@ -3,9 +3,9 @@
 import { isInMemory } from "../../base/durability.ts";
 import { isAutomatic } from "../../base/policy.ts";
 import { type DirectoryState, type KeyspaceEntry, needsMigration } from "../directory/state.ts";
-import type { FleetGroup } from "../placement/group.ts";
-import { hasOptions, liveVoters, servedModules } from "../placement/sharing.ts";
-import { type FleetNode, type FleetState, groupById, hasModule } from "../placement/state.ts";
+import { type FleetGroup, isPinned } from "../placement/group.ts";
+import { hasOptions, liveVoters, neededShards } from "../placement/sharing.ts";
+import { type FleetState, groupById, hasModule } from "../placement/state.ts";
 import type { Action } from "./action.ts";
 
 /** Members open their keyspaces at slightly different times, and most of these gaps close unaided. */
@@ -17,20 +17,22 @@ export function mayShare({ policy, settings }: KeyspaceEntry): boolean {
 }
 
 /**
- * The ids of the shards that no leader of their shared group could serve along with the others. The voter
- * with the most modules keeps its shards. A module that nobody has is no obstacle.
+ * The shards that no leader of their shared group could serve along with the others, each with the
+ * number of those that stay. The voter with the most modules keeps its shards.
  */
-export function unservedShards(fleet: FleetState): number[] {
-  return fleet.groups.all().flatMap((group) => {
-    if (group.shards === undefined || group.state !== "active") return [];
-    const modules = servedModules(fleet, group);
-    const count = (node: FleetNode) => modules.filter((module) => hasModule(node, module)).length;
-    const [best] = liveVoters(fleet, group).sort((a, b) => count(b) - count(a));
-    // If no voter has any, placement moves the whole group.
-    if (best === undefined || count(best) === 0) return [];
-    const lacking = new Set(modules.filter((module) => !hasModule(best, module)));
-    return group.shards.filter(({ module }) => lacking.has(module)).map(({ id }) => id);
-  });
+export function unservedShards(fleet: FleetState): Map<number, number> {
+  const unserved = new Map<number, number>();
+  for (const group of fleet.groups.raftGroups()) {
+    if (group.shards === undefined || group.state !== "active") continue;
+    const needed = neededShards(fleet, group);
+    const [lacking = needed] = liveVoters(fleet, group)
+      .map((node) => needed.filter(({ module }) => !hasModule(node, module)))
+      .sort((a, b) => a.length - b.length);
+    const staying = needed.length - lacking.length;
+    // If no voter has any module, placement moves the whole group.
+    if (staying > 0) for (const { id } of lacking) unserved.set(id, staying);
+  }
+  return unserved;
 }
 
 /** Moves the shards whose policy or options no longer fit their group, and those in `unserved`. */
@@ -59,6 +61,8 @@ function mismatch(
   shard: FleetGroup,
   group: FleetGroup | undefined,
 ): string | null {
+  // Nobody enters a pinned group, and leaving it would lose the operator's choice.
+  if (group?.shards?.length === 1 && isPinned(group)) return null;
   if (!mayShare(keyspace)) return "its policy is no longer automatic";
   if (hasOptions(shard, keyspace.settings)) return null;
   const hasOthers = group?.shards?.some(({ module }) => module !== shard.module);

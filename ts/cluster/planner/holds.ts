@@ -21,11 +21,12 @@ export type IsHeld = (shard: Shard) => boolean;
 export type HasRelapsed = (shard: Shard) => boolean;
 
 /**
- * Keeps a relieving change in place for a while, by shard name. Load that comes and goes, or that
+ * Keeps a relieving change in place for a while, by the name of a shard or member. Load that comes and goes, or that
  * follows the leader, doubles the hold each time, so the changes that it causes die down.
  */
 export class Holds {
   private readonly holds = new Map<string, { readonly since: number; readonly length: number }>();
+  private prunedAt = 0;
 
   has(shard: string, now: number): boolean {
     const hold = this.holds.get(shard);
@@ -37,12 +38,17 @@ export class Holds {
   }
 
   add(shard: string, now: number): void {
-    for (const [name, { since, length }] of this.holds)
-      if (now >= since + RELAPSE_HOLDS * length) this.holds.delete(name);
+    if (this.prunedAt !== now) this.prune(now);
     // Splitting a shard again while it is held is part of the same change.
     const factor = this.has(shard, now) ? 1 : 2;
     const before = this.holds.get(shard)?.length;
     const length = before ? Math.min(factor * before, HOLD_INTERVALS_MAX) : HOLD_INTERVALS;
     this.holds.set(shard, { since: now, length });
+  }
+
+  private prune(now: number): void {
+    this.prunedAt = now;
+    for (const [name, { since, length }] of this.holds)
+      if (now >= since + RELAPSE_HOLDS * length) this.holds.delete(name);
   }
 }

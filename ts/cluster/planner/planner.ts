@@ -7,24 +7,27 @@ import type { FleetState } from "../placement/state.ts";
 import type { Cancel, WorkflowPorts } from "../resharding/ports.ts";
 import type { Action } from "./action.ts";
 import { admit, type Conditions } from "./admission.ts";
+import { arrivals } from "./arrivals.ts";
 import { type BusyShard, busyShards } from "./busy-shards.ts";
 import {
   automaticKeyspaces,
   BUSY,
   type ClusterLoad,
   clusterLoad,
+  type Member,
   type Round,
   type Shard,
   WINDOW_ROUNDS,
 } from "./cluster-load.ts";
 import { departures, MODULE_GRACE_MS, unservedShards } from "./departures.ts";
-import { arrivals, overflows, withinGroupLimits } from "./group-sizes.ts";
+import { overflows, withinGroupLimits } from "./group-sizes.ts";
 import { HOLD_INTERVALS, Holds } from "./holds.ts";
 import { idSplits } from "./id-lookups.ts";
 import type { MemberLoad } from "./load-reporter.ts";
 import { merges, thresholdMerges } from "./merge-thresholds.ts";
 import { migrations } from "./migrations.ts";
-import { relief } from "./relieve-busy-members.ts";
+import { ReliefCopies } from "./relief-copies.ts";
+import { type Relief, relief } from "./relieve-busy-members.ts";
 import { minShardsSplits, sizeSplits, thresholdSplits } from "./split-thresholds.ts";
 import { spreadingRound } from "./spread-leaders.ts";
 
@@ -80,6 +83,8 @@ export class Planner {
   private readonly options: PlannerOptions;
   private readonly moveHolds = new Holds();
   private readonly splitHolds = new Holds();
+  private readonly memberHolds = new Holds();
+  private readonly copies = new ReliefCopies();
   /** The keyspaces that earlier planners have changed. Their holds are unknown, so all apply. */
   private readonly inherited: ReadonlySet<string>;
   /** The latest polls since leaders last moved, oldest first. */
@@ -93,8 +98,8 @@ export class Planner {
   private stable: { readonly fleet: FleetState; ms: number } | undefined;
   /** Whether a look for shards that their groups cannot serve is scheduled. */
   private isCheckDue = false;
-  /** For each of those shards, the number of looks that have found it. */
-  private unserved = new Map<number, number>();
+  /** For each of those shards, how many others its group serves, and for how long no more. */
+  private unserved = new Map<number, { readonly served: number; readonly ms: number }>();
   /** Whether a pass over the directory is sending commands, or pausing after useless ones. */
   private isPlanning = false;
   private isRunning = false;
@@ -128,9 +133,13 @@ export class Planner {
   private checkModules(): void {
     const before = this.unserved;
     this.isCheckDue = false;
-    this.unserved = new Map(
-      unservedShards(this.ports.fleet()).map((id) => [id, (before.get(id) ?? 0) + 1]),
-    );
+    this.unserved = new Map();
+    for (const [id, served] of unservedShards(this.ports.fleet())) {
+      const seen = before.get(id);
+      // A voter that has just bound another module is still opening its keyspaces.
+      const ms = seen === undefined || served > seen.served ? 0 : seen.ms + PLAN_AGAIN_MS;
+      this.unserved.set(id, { served, ms });
+    }
     if (this.unserved.size === 0) return;
     this.fleetChanged();
     this.wake();
@@ -171,13 +180,8 @@ export class Planner {
     const { ports, options } = this;
     if (!this.isRunning) return;
     const state = ports.directory();
-    const isLate = ([, looks]: [number, number]) => looks * PLAN_AGAIN_MS >= MODULE_GRACE_MS;
-    const unserved = new Set(
-      this.unserved
-        .entries()
-        .filter(isLate)
-        .map(([id]) => id),
-    );
+    const late = this.unserved.entries().filter(([, { ms }]) => ms >= MODULE_GRACE_MS);
+    const unserved = new Set(late.map(([id]) => id));
     const due = [
       ...migrations(state),
       ...departures(state, ports.fleet(), unserved),
@@ -221,11 +225,20 @@ export class Planner {
     const round = await this.poll(names);
     if (!this.isRunning) return;
     this.rounds = [...this.rounds, round].slice(-WINDOW_ROUNDS);
+    this.forgetLoadOf(this.copies.members);
     const isBusy = [...round.values()].some((it) => Math.max(it.eventLoop, it.engine) >= BUSY);
     const actions = this.decide(clusterLoad(this.rounds, ports.directory(), ports.fleet()));
     if (isBusy || actions.length + runningTransfers(ports.directory()) > 0) this.stayAlert();
     if (actions.some(({ kind }) => kind === "move")) this.rounds = [];
     await this.record(await this.execute(actions));
+  }
+
+  /** Keeps only the latest reports of these members, which is too little for a decision by load. */
+  private forgetLoadOf(members: readonly number[]): void {
+    if (members.length === 0) return;
+    const without = (round: Round) =>
+      new Map(round.entries().filter(([id]) => !members.includes(id)));
+    this.rounds = [...this.rounds.slice(0, -1).map(without), ...this.rounds.slice(-1)];
   }
 
   private stayAlert(): void {
@@ -244,7 +257,8 @@ export class Planner {
 
   /** Size limits always apply. Of the other rules, only the first that has work to do. */
   private decide(load: ClusterLoad): Action[] {
-    const { moveHolds, splitHolds, intervals } = this;
+    const { moveHolds, splitHolds, memberHolds, intervals } = this;
+    const fleet = this.ports.fleet();
     const wasMoved = ({ entry }: Shard) => moveHolds.has(entry.name, intervals);
     const wasChanged = (it: Shard) =>
       wasMoved(it) ||
@@ -259,22 +273,43 @@ export class Planner {
       moveHolds.hasRelapsed(name) || splitHolds.hasRelapsed(name);
     const large = this.admit(withinGroupLimits([...idSplits(load), ...sizeSplits(load)], load));
     if (large.length > 0) return large;
-    const overflowing = this.admit(overflows(load));
+    const overflowing = this.admit(overflows(load, fleet));
     if (overflowing.length > 0) return overflowing;
-    const relieving = this.admit(relief(load, wasMoved));
-    for (const { kind, shard } of relieving) {
-      (kind === "split" ? splitHolds : moveHolds).add(shard.entry.name, intervals);
-      // Only a merge of the upper half undoes a split, whatever becomes of the lower half.
-      const upperHalf = shardName(
-        shard.keyspace.name,
-        Math.floor((shard.entry.start + shard.entry.end) / 2),
-      );
-      if (kind === "split") splitHolds.add(upperHalf, intervals);
-    }
+    const copies = this.copies.next(load, (waiting) => this.admit(waiting));
+    if (copies.length > 0) return copies;
+    const found = relief(load, wasMoved);
+    const relieving = found ? this.beginRelief(found, load) : [];
     if (relieving.length > 0) return relieving;
     const merging = this.admit(merges(load, wasChanged, hasRelapsed));
     if (merging.length > 0 || !this.ports.isSharing()) return merging;
-    return this.admit(arrivals(load, this.ports.fleet(), wasChanged, hasRelapsed));
+    const wasRelieved = ({ name }: Member) => memberHolds.has(name, intervals);
+    return this.admit(arrivals(load, fleet, { isHeld: wasChanged, hasRelapsed, wasRelieved }));
+  }
+
+  /** Returns the actions that start now, and protects their results from being undone. */
+  private beginRelief(found: Relief, load: ClusterLoad): Action[] {
+    const { from, actions } = found;
+    const { moveHolds, splitHolds, intervals } = this;
+    const admitted = this.admit(actions);
+    if (admitted.length === 0) return [];
+    const copies = actions.filter(({ kind }) => kind === "relocate");
+    for (const { kind, shard } of new Set([...admitted, ...copies])) {
+      const { name, start, end } = shard.entry;
+      (kind === "split" ? splitHolds : moveHolds).add(name, intervals);
+      // Only a merge of the upper half undoes a split, whatever becomes of the lower half.
+      const upperHalf = shardName(shard.keyspace.name, Math.floor((start + end) / 2));
+      if (kind === "split") splitHolds.add(upperHalf, intervals);
+    }
+    const moved = new Set(admitted.flatMap((it) => (it.kind === "move" ? it.shard.entry : [])));
+    const groups = new Set(load.shards.filter((it) => moved.has(it.entry)).map((it) => it.group));
+    for (const { entry, group } of load.shards)
+      if (groups.has(group) && !moved.has(entry)) moveHolds.add(entry.name, intervals);
+    if (copies.length > 0) {
+      // Among many similar shards, each relief takes others, so their own holds never grow.
+      this.memberHolds.add(from.name, intervals);
+      this.copies.add(found, copies, admitted);
+    }
+    return admitted;
   }
 
   private admit(actions: readonly Action[]): Action[] {

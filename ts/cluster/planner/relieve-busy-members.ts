@@ -5,12 +5,12 @@ import {
   BUSY,
   type ClusterLoad,
   canMove,
+  cpuOf,
   GAP_MIN,
   type Member,
   percent,
   type Shard,
   shardsByGroup,
-  sharesGroup,
   slowdown,
 } from "./cluster-load.ts";
 import { SMALL_SHARD_BYTES } from "./group-sizes.ts";
@@ -26,38 +26,57 @@ const GAP_SHARE_MAX = 0.7;
  */
 const ENGINE_SPLIT_SHARE_MAX = 0.5;
 
-/** Relieves the busiest member that can be relieved: moves leaders, or first splits a shard. */
-export function relief({ members, shards }: ClusterLoad, isHeld: IsHeld): Action[] {
+/** The changes that take load from one member to another. */
+export interface Relief {
+  readonly from: Member;
+  readonly to: Member;
+  readonly actions: readonly Action[];
+}
+
+/** Relieves the busiest member that can be relieved: moves leaders or shards, or first splits one. */
+export function relief({ members, shards }: ClusterLoad, isHeld: IsHeld): Relief | undefined {
   const busiestFirst = [...members.values()].sort((a, b) => b.busy - a.busy);
   for (const from of busiestFirst.filter(({ least }) => least >= BUSY)) {
     const led = shards.filter(({ leader }) => leader === from.id).sort((a, b) => b.cpu - a.cpu);
     // The halves of a split are about to be measured.
     if (led.some(({ isSettled, cpu }) => !isSettled && cpu >= MERGE_CPU)) continue;
-    for (const to of busiestFirst.toReversed()) {
-      if (!canRelieve(from, to)) continue;
-      const able = led.filter((it) => canMove(it) && !it.isLocal && it.transferees.includes(to));
-      const actions = relieve(from, to, able, isHeld);
-      if (actions.length > 0) return actions;
-    }
+    const options = busiestFirst
+      .toReversed()
+      .filter((to) => canRelieve(from, to))
+      .map((to) => ({ from, to, actions: relieve(from, to, led, isHeld) }))
+      .filter(({ actions }) => actions.length > 0);
+    const [first] = options;
+    if (first === undefined) continue;
+    if (first.actions.every(({ kind }) => kind !== "relocate")) return first;
+    return options.find(({ actions }) => actions.every(({ kind }) => kind === "move")) ?? first;
   }
-  return [];
+  return undefined;
 }
 
-/** `shards` could all move, and are ordered by falling CPU time. */
-function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsHeld): Action[] {
+/** `led` is ordered by falling CPU time. Whole groups go first, because that copies nothing. */
+function relieve(from: Member, to: Member, led: readonly Shard[], isHeld: IsHeld): Action[] {
   const gap = gapBetween(from, to);
   const fits = (cpu: number) => cpu <= gap * GAP_SHARE_MAX;
-  const moving: Shard[] = [];
   let moved = 0;
-  // A shard that shares its group has to be copied, so much load in few bytes comes first.
-  const worth = (shard: Shard) =>
-    shard.cpu / (1 + (sharesGroup(shard) ? shard.bytes / SMALL_SHARD_BYTES : 0));
-  for (const shard of shards.toSorted((a, b) => worth(b) - worth(a))) {
-    const evensOut = 2 * moved + shard.cpu <= gap;
-    if (shard.cpu === 0 || isHeld(shard) || !evensOut || !fits(moved + shard.cpu)) continue;
-    moving.push(shard);
-    moved += shard.cpu;
-  }
+  const take = (cpu: number) => {
+    const isTaken = cpu > 0 && 2 * moved + cpu <= gap && fits(moved + cpu);
+    if (isTaken) moved += cpu;
+    return isTaken;
+  };
+  const canGo = (it: Shard) => canMove(it) && !it.isLocal && it.transferees.includes(to);
+  const shards = led.filter(canGo);
+  const groups = [...shardsByGroup(led).values()]
+    .filter((together) => together[0]?.group.members.slice(1).includes(to.id))
+    .filter((together) => together.every((it) => canGo(it) && !isHeld(it)))
+    .sort((a, b) => cpuOf(b) - cpuOf(a));
+  const handed = groups.filter((together) => take(cpuOf(together)));
+  const gone = new Set(handed.flat());
+  // Much load in few bytes is cheapest to copy.
+  const worth = ({ cpu, bytes }: Shard) => cpu / (1 + bytes / SMALL_SHARD_BYTES);
+  const copied = (moved < gap / 4 ? shards : [])
+    .filter((it) => it.group.shards !== undefined && !gone.has(it) && !isHeld(it))
+    .sort((a, b) => worth(b) - worth(a))
+    .filter(({ cpu }) => take(cpu));
   const why = `the ${from.thread} of ${from.name} was ${percent(from.busy)} busy, and ${to.name} only ${percent(to.busy)}`;
   const large = shards.find((shard) => !fits(shard.cpu) && gainsFromSplit(shard));
   const isLoadReplicated =
@@ -66,19 +85,15 @@ function relieve(from: Member, to: Member, shards: readonly Shard[], isHeld: IsH
     const reason = `${why}; the shard took ${percent(large.cpu)} of a thread`;
     return [{ kind: "split", shard: large, sharing: { apart: true }, reason }];
   }
-  // If all the load leaves, idle shards follow it, so that the leaders stay together.
-  const idle = shards.filter((shard) => shard.cpu === 0 && !isHeld(shard));
-  if (moved > 0 && moving.length + idle.length === shards.length) moving.push(...idle);
-  return [...shardsByGroup(moving).values()].flatMap((together) => movesOf(together, to, why));
-}
-
-/** Moves a group's leader if all its shards leave, and otherwise copies those that have load. */
-function movesOf(together: readonly Shard[], to: Member, reason: string): Action[] {
-  const { group } = together[0] as Shard;
-  if (together.length >= (group.shards?.length ?? 1) && group.members.includes(to.id))
-    return together.map((shard) => ({ kind: "move", shard, to, reason }));
-  const busy = together.filter(({ cpu }) => cpu > 0);
-  return busy.map((shard) => ({ kind: "relocate", shard, sharing: { leader: to.id }, reason }));
+  // If all the load leaves, idle groups follow it, so that the leaders stay together.
+  const idle = groups.filter((together) => cpuOf(together) === 0);
+  if (moved > 0 && gone.size + idle.flat().length === shards.length) handed.push(...idle);
+  return [
+    ...handed.map(([shard]): Action => ({ kind: "move", shard: shard as Shard, to, reason: why })),
+    ...copied.map(
+      (shard): Action => ({ kind: "relocate", shard, sharing: { leader: to.id }, reason: why }),
+    ),
+  ];
 }
 
 /** The shards that take a notable part of a member that has been busy throughout, busiest first. */

@@ -1,11 +1,11 @@
 /** Plans the membership changes that take a group to the fleet's target. */
 
 import type { GroupStatus, MemberAddress } from "../../replica/addon/engine.ts";
-import { type FleetGroup, isNativeGroup, isPartOf, type SharedShard } from "../placement/group.ts";
+import { type FleetGroup, isNativeGroup, isPartOf } from "../placement/group.ts";
 import { mustVacate, usesSafePlacement } from "../placement/safety.ts";
+import { neededShards } from "../placement/sharing.ts";
 import {
   canLead,
-  eligibleNodes,
   FLEET_GROUP,
   type FleetState,
   groupsOfNode,
@@ -116,28 +116,27 @@ export function nextStep(input: StepInput): MembershipStep {
   }
   if (!group.members.includes(node) && !status.changing) {
     // A departing leader transfers first, so that the group pauses once instead of twice.
-    const transferee = diff.pickTransferee(group.members);
+    const able = group.members.filter((one) => canLead(fleet, group, one));
+    const successors = able.filter((one) => canSucceed(input, one));
+    const to = diff.pickTransferee(successors);
     // The engine keeps a shared group with the only member that has one of its modules.
-    const abandons = transferee !== undefined && isLeavingWithModule(input, transferee);
-    if (transferee !== undefined)
-      return { type: "transfer", to: transferee, ...(abandons && { abandons }) };
+    const abandons = to !== undefined && !servesAsMuch(fleet, group, to, node);
+    if (to !== undefined) return { type: "transfer", to, ...(abandons && { abandons }) };
     // A leader without the module serves no requests, so any voter can succeed it.
-    const hasSuccessor = !status.bound || group.members.some((one) => canLead(fleet, group, one));
-    if (!hasSuccessor) return withoutSuccessor(diff);
+    if (status.bound && able.length === 0) return withoutSuccessor(diff);
+    if (status.bound && successors.length === 0)
+      return { type: "wait", why: "a shard whose module the other voters lack has yet to move" };
   }
   return (
     addMissingLearner(diff) ?? waitForDirectoryDemotion(diff) ?? changeVoters(diff) ?? finish(diff)
   );
 }
 
-/** Whether this node leaves the cluster, and no node that stays has a module that the transferee lacks. */
-function isLeavingWithModule({ node, fleet, group }: StepInput, transferee: number): boolean {
-  const isOrphaned = ({ module }: SharedShard) => eligibleNodes(fleet, module).length === 0;
-  const shards = group.shards?.filter(isOrphaned) ?? [];
-  return (
-    fleet.nodes.get(node)?.state === "leaving" &&
-    !servesAsMuch(fleet, { ...group, shards }, transferee, node)
-  );
+/** Whether a voter has this node's modules, except those that leave the cluster with it. */
+function canSucceed({ node, fleet, group }: StepInput, voter: number): boolean {
+  const isLeaving = fleet.nodes.get(node)?.state === "leaving";
+  const shards = isLeaving ? neededShards(fleet, group) : (group.shards ?? []);
+  return servesAsMuch(fleet, { ...group, shards }, voter, node);
 }
 
 /** Adds a missing member as a learner. */

@@ -11,6 +11,7 @@ import {
   type KeyspaceSettings,
 } from "../../../../ts/cluster/directory/state.ts";
 import { isMove, isTransfer, type Workflow } from "../../../../ts/cluster/directory/workflow.ts";
+import { BASE_LEVEL_FLAGS } from "../../../../ts/cluster/placement/feature-level.ts";
 import { type FleetGroup, raftGroupOf } from "../../../../ts/cluster/placement/group.ts";
 import { eligibleNodes, hasModule } from "../../../../ts/cluster/placement/state.ts";
 import { mayShare } from "../../../../ts/cluster/planner/departures.ts";
@@ -105,6 +106,7 @@ export class Cluster {
   constructor(count = 3) {
     const ids = Array.from({ length: count }, (_, at) => at + 1);
     this.fleet = Fleet.of(...ids);
+    for (const id of ids) this.restart(id, ["m"]);
     this.fleet.settle();
     for (const id of ids) this.addNode(id);
     this.startPlanner();
@@ -173,7 +175,9 @@ export class Cluster {
 
   /** Restarts a member with these keyspaces. */
   restart(node: number, modules: string[]): void {
-    this.fleet.join(node, modules, this.fleet.state.nodes.get(node)!.incarnation + 1);
+    const incarnation = this.fleet.state.nodes.get(node)!.incarnation + 1;
+    const reply = this.fleet.join(node, modules, incarnation, "z", BASE_LEVEL_FLAGS);
+    if (!reply.ok) throw new Error(reply.message);
   }
 
   /** Splits every shard of a keyspace `times` times, and deals the leaders out to the nodes. */

@@ -253,7 +253,7 @@ describe("leaders", () => {
     const cluster = clusterWith({ overhead: 0.05 });
     cluster.open("idle");
     cluster.node(1).application = 0.9;
-    expect(await cluster.run(A_WHILE)).toEqual(["move", "move"]);
+    expect(await cluster.run(A_WHILE)).toEqual(["move"]);
     expect(cluster.leaders()).toEqual([3, 3]);
     cluster.node(1).application = 0;
     expect(await cluster.run(A_WHILE)).toEqual([]);
