@@ -49,6 +49,7 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
   "base/restore-hold": ["base/codec"],
   "base/indexes": ["base/validation"],
   "base/durability": ["base/validation"],
+  "base/sharing": [],
   "base/group-overrides": ["base/durability"],
   "base/policy": ["base/codec", "base/suggestions"],
   "replica/addon": [
@@ -83,13 +84,14 @@ export const COMPONENTS: Readonly<Record<string, readonly string[]>> = {
   ],
   "config/logging": ["config/options", "base/escape"],
   "cluster/directory": [
+    "base/sharing",
     "replica/machine",
     "base/policy",
     "base/group-overrides",
     "base/indexes",
     "base/restore-hold",
   ],
-  "cluster/placement": ["replica/machine", "base/group-overrides"],
+  "cluster/placement": ["replica/machine", "base/group-overrides", "base/sharing"],
   "cluster/resharding": ["cluster/directory", "cluster/placement", "shard/protocol"],
   cluster: ["config/logging", "cluster/placement", "cluster/directory"],
   backup: ["base/version", "base/backup-location", "shard/protocol", "cluster/directory"],

@@ -3,7 +3,7 @@
 import type { GroupOverrides } from "../../base/group-overrides.ts";
 import type { IndexDefinition, UniqueStage } from "../../base/indexes/definition.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
-import type { Sharing } from "../placement/commands.ts";
+import type { Sharing } from "../../base/sharing.ts";
 import type {
   DirectoryState,
   IndexRollouts,

@@ -5,7 +5,7 @@
  * be aborted through `copy`; from `handOver` on it only rolls forward.
  */
 
-import type { Sharing } from "../placement/commands.ts";
+import type { Sharing } from "../../base/sharing.ts";
 
 interface WorkflowCommon {
   /** Counts up in the directory; never reused. */

@@ -1,6 +1,7 @@
 /** The fleet's commands, queries and replies. All tags and field names are wire format. */
 
 import type { GroupOverrides } from "../../base/group-overrides.ts";
+import type { Sharing } from "../../base/sharing.ts";
 import type { FleetGroup, GroupSettings } from "./group.ts";
 import type { Gap } from "./recovery-gaps.ts";
 import type { BeginRestorePoint, HoldRestorePoints, ReportRestorePoint } from "./restore-points.ts";
@@ -168,18 +169,6 @@ export interface AddGroup extends GroupOverrides {
   readonly sharing?: Sharing;
   /** The id of the shard with the same name whose keys this one is going to receive. */
   readonly replaces?: number;
-}
-
-/** Which shared group a new shard enters. By default it is the largest that suits it, or else a new one. */
-export interface Sharing {
-  /** This one, if it suits the shard. */
-  readonly into?: number;
-  /** One that this member leads. */
-  readonly leader?: number;
-  /** A new one. */
-  readonly apart?: true;
-  /** An operator has chosen the new group's `leader`, so no other shard may enter. */
-  readonly pinned?: true;
 }
 
 /** Removes a group. With `token`, only if the group was added with that token. */

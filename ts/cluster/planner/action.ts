@@ -1,7 +1,7 @@
 /** What the rules ask the planner to do. */
 
+import type { Sharing } from "../../base/sharing.ts";
 import type { DirectoryShard, KeyspaceEntry } from "../directory/state.ts";
-import type { Sharing } from "../placement/commands.ts";
 import type { Member } from "./cluster-load.ts";
 
 /** A shard as the directory lists it. */
