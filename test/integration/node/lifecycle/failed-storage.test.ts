@@ -37,7 +37,7 @@ it.for(["split", "registration"])("a storage failure ends a %s in progress", asy
 
 it("a storage failure ends the wait for a new group", async () => {
   const node = await openNode();
-  const group = { id: 1_000, name: "new", created: false, members: [] };
+  const group = { id: 1_000, name: "new", created: false, members: [], settings: {} };
   const ready = expectCode(() => coreOf(node).groups.ready(group as never), "STORAGE_FAILED");
   failStorage(node);
   await ready;
