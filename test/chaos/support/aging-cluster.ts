@@ -1,12 +1,13 @@
 /** A process cluster with a random history. */
-import type { SafetyView, ShardInformation } from "../../../ts/index.ts";
+import type { SafetyView, ShardInformation, StatusView } from "../../../ts/index.ts";
 import { freeAddresses } from "../../integration/node/support/cluster.ts";
 import { pick, seeded } from "../../integration/node/support/random.ts";
 import { sleep } from "../../integration/node/support/waiting.ts";
 import { ProcessNode, waitForReplication } from "../../integration/process/support/cluster.ts";
 
 export const KEYS = 60;
-const POLICY = { minShards: 1, maxShards: 64 };
+/** The shards share a group. */
+const POLICY = { kind: "automatic", minShards: 1, maxShards: 64 };
 const PATIENT = { timeout: 2_000, retry: 30 };
 const CHANGES = ["kill", "add", "add", "leave", "split", "merge"] as const;
 
@@ -28,6 +29,8 @@ export class AgingCluster {
       balancingInterval: 200,
       nodeProbationPeriod: 0,
       nodePurgeFailureTimeWindow,
+      // Keeps the automatic policy from merging what the history has split.
+      shardIneligiblePeriodAfterSplitOrMerge: 600_000,
     };
   }
 
@@ -48,6 +51,8 @@ export class AgingCluster {
     await this.add(this.pick([3, 3, 4, 5]));
     await waitForReplication(this.running, 3);
     await this.admin("split", "counts_0");
+    const { sharedGroups = [] } = await this.admin<StatusView>("status");
+    console.log("sharing:", ...sharedGroups.flatMap(({ name, shards }) => [name, ...shards]));
     await this.countUp();
     for (let done = 0, changes = this.pick([2, 4, 6]); done < changes; done++) {
       await this.change(done === 0 ? "kill" : this.pick(CHANGES));

@@ -63,7 +63,7 @@ test("members and clients complete store and HTTP workloads", async () => {
 });
 
 test("members complete own commands, several stores and a fixed rate without TLS", async () => {
-  const names = ["writex256", "rate2k", "command", "stores8", "large-command"];
+  const names = ["writex256", "rate2k", "command", "stores8", "commands8", "large-command"];
   const run = start(`--only ${names} --contenders members --seconds 1 --insecure`);
   expect(await run.code, run.output).toBe(0);
   const finished = report().results.filter(({ rounds }) => rounds.members![0]!.perSecond > 0);
