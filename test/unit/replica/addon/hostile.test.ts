@@ -21,6 +21,7 @@ const METHODS = [
     "changeMembers",
   ],
   ...["transferLeader", "readIndex", "setRemoteMembers", "giveResults", "listen"],
+  ...["addShard", "removeShard", "bindShard"],
   "resolvedAddresses",
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
   "silentNodes",
