@@ -15,6 +15,7 @@ import {
   hasCode,
   hasModule,
   isBoundAnywhere,
+  isRemoved,
   needsSuccessor,
   nodesBlockingDrain,
   votersOf,
@@ -73,7 +74,17 @@ async function separate(ports: AdminPorts, name: string, node: FleetNode): Promi
     if (lock !== null || shard === undefined || groups.get(name) !== shard) return false;
     if (!sharesGroup({ group: groups.byId(raftGroupOf(shard)) ?? shard })) return true;
     checkCanLead(ports, shard, findNode(ports, node.name));
-    if (!isBoundAnywhere(ports.fleet(), shard.module)) return false;
+    // Only a copy may take long.
+    const hasModuleAnywhere = () => isBoundAnywhere(ports.fleet(), shard.module);
+    if (!hasModuleAnywhere()) {
+      const first = `${node.name} binds the code of ${describeModuleOwner(shard)} and leads ${name}`;
+      await pollUntil(
+        ports,
+        first,
+        () => hasModuleAnywhere() || isRemoved(ports.fleet(), shard.id),
+      );
+      return false;
+    }
     await ports
       .directoryCommand({ type: "move", shard: name, group, sharing, ...ports.ownership() })
       .then(({ workflow }) => recordMove(ports, workflow.keyspace, name, node))
