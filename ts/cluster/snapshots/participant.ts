@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { RaftKVError } from "../../base/errors.ts";
 import { Deadline, ENDED, pause as sleep, within } from "../../base/flow/deadline.ts";
 import { HASH_END, SNAPSHOT_DRAIN_MS, SNAPSHOT_PAUSE_MS } from "../../base/limits.ts";
-import type { SelfIdentity } from "../../replica/host/replica.ts";
+import type { Replica, SelfIdentity } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { readStoredTransactions } from "../../shard/format/transactions.ts";
 import type { NativeShard } from "../../shard/leader/native-shard.ts";
@@ -108,11 +108,22 @@ interface NodePause {
   /** The least time at which this node's views may judge TTLs. */
   time: number;
   shards: readonly PausedShard[];
-  /** The groups that propose nothing, and the last indexes of their logs. */
-  frozen?: { readonly groups: readonly number[]; ends: readonly number[] } | undefined;
+  frozen?: Frozen | undefined;
+}
+
+/** The shards that propose nothing. */
+interface Frozen {
+  readonly groups: readonly number[];
+  /** The last index of each one's log. */
+  ends: readonly number[];
+  /** The last entry up to there that had a part for it. */
+  applied: readonly (number | undefined)[];
 }
 
 interface ParticipantContext extends ReadViewsContext {
+  readonly groups: ReadViewsContext["groups"] & {
+    sharedGroupOf(shard: number): Replica | undefined;
+  };
   readonly settings: { readonly memory: number; readonly electionTimeout: number };
 }
 
@@ -293,15 +304,15 @@ export class SnapshotParticipant {
 
   /** Holds back new entries, and waits until those in the logs are applied. */
   private async freeze(pause: NodePause, groups: readonly number[]): Promise<void> {
-    const { host, settings } = this.context;
-    const frozen = { groups, ends: [] as number[] };
+    const { host, engine, settings } = this.context;
+    const frozen: Frozen = { groups, ends: [], applied: [] };
     pause.frozen = frozen;
     this.holdProposals(groups);
     const drain = async () => {
       frozen.ends = await this.logEnds(groups);
-      await Promise.all(
-        groups.map((it, at) => host.replica(it)?.applies(frozen.ends[at] as number)),
-      );
+      const replicaOf = (it: number) => host.replica(it) ?? this.context.groups.sharedGroupOf(it);
+      await Promise.all(groups.map((it, at) => replicaOf(it)?.applies(frozen.ends[at] as number)));
+      frozen.applied = groups.map((it) => engine.shardSummary(it)?.applied);
     };
     const drained = drain().catch(() => ENDED);
     if ((await within(drained, settings.electionTimeout, undefined)) === ENDED) throw interrupted();
@@ -313,16 +324,26 @@ export class SnapshotParticipant {
     if (groups.length > 0) engine.holdProposals(groups, settings.electionTimeout);
   }
 
-  /** Ends the hold. Returns whether the logs have not grown during it, which alone ensures safety. */
+  /** Ends the hold. Returns whether the shards got no entry during it, which alone ensures safety. */
   private async thaw(pause: NodePause): Promise<boolean> {
     if (pause.frozen === undefined) return true;
-    const { groups, ends } = pause.frozen;
+    const { engine, settings } = this.context;
+    const { groups, ends, applied } = pause.frozen;
     const current = await this.logEnds(groups).catch((): number[] => []);
+    const isUnchanged = async (shard: number, at: number) => {
+      const [end, shared] = [current[at], this.context.groups.sharedGroupOf(shard)];
+      if (end === undefined || end === ends[at] || shared === undefined) return end === ends[at];
+      // A shared log grows with the writes of other shards. Applying them shows whose they are.
+      await shared.applies(end);
+      return engine.shardSummary(shard)?.applied === applied[at];
+    };
+    const checked = Promise.all(groups.map(isUnchanged)).catch(() => [false]);
+    const results = await within(checked, settings.electionTimeout, undefined);
     this.endHold(pause);
-    return ends.every((end, at) => current[at] === end);
+    return results !== ENDED && !results.includes(false);
   }
 
-  /** The engine has one hold per group, which ends with the last snapshot that needs it. */
+  /** The engine has one hold per shard, which ends with the last snapshot that needs it. */
   private endHold(pause: NodePause): void {
     const { engine } = this.context;
     const groups = pause.frozen?.groups ?? [];
