@@ -8,8 +8,8 @@
  * By default it runs 200 seeds starting at 1, each with 12 s of virtual time, in all modes: `kept`
  * (all workloads), `turnover` (nodes join and leave in waves),
  * `churn` (short-lived nodes), `eviction` (sessions are evicted before retries), `transactions`,
- * `puts`, `indexes` (races for unique terms), `snapshots` (snapshot reads) and `backlog` (a busy
- * queue and a hot key).
+ * `puts`, `indexes` (races for unique terms), `snapshots` (snapshot reads), `sharing` (shards
+ * enter and leave shared groups) and `backlog` (a busy queue and a hot key).
  */
 
 import { availableParallelism } from "node:os";

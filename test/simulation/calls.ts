@@ -67,9 +67,12 @@ export class Calls {
   slow: (call: Call) => void = () => undefined;
   private readonly acknowledged = new Map<string, Set<string>>();
   private readonly time: VirtualTime;
+  private readonly codes: readonly string[];
 
-  constructor(time: VirtualTime) {
+  /** `codes` are allowed in addition to the expected ones. */
+  constructor(time: VirtualTime, codes: readonly string[] = []) {
     this.time = time;
+    this.codes = codes;
   }
 
   /** Sends a command. Resolves to whether it was acknowledged. */
@@ -180,7 +183,7 @@ export class Calls {
   }
 
   private recordFailure(error: unknown): string | undefined {
-    if (!isExpected(error)) {
+    if (!(error instanceof RaftKVError && (this.codes.includes(error.code) || isExpected(error)))) {
       this.time.fail(error);
       throw error;
     }

@@ -22,8 +22,8 @@ import type { World } from "./world.ts";
 
 const SLOTS = 256;
 const LEASE_RENEWAL_MS = 40;
-/** How often and how long the events of an entry's later parts reach the JS runtime after the first. */
-const PART_GAP = { probability: 0.2, msMax: 10 };
+/** How long after the first the events of an entry's later parts may reach the JS runtime. */
+const PART_GAP_MS_MAX = 15;
 /** The events that the engine takes back when it reopens a shared group. */
 const STALE_EVENTS: readonly number[] = [
   EVENT_TYPE.entrySkipped,
@@ -175,7 +175,7 @@ export abstract class EngineCore {
   private leaveGap(): void {
     const gap = Buffer.alloc(0);
     this.queue.push(gap);
-    this.world.time.schedule(this.owner, this.world.time.between(0, PART_GAP.msMax), () => {
+    this.world.time.schedule(this.owner, this.world.time.between(0, PART_GAP_MS_MAX), () => {
       this.queue = this.queue.filter((frame) => frame !== gap);
       if (this.isRunning) this.wake();
     });
@@ -457,7 +457,8 @@ export abstract class EngineCore {
     else if (change) this.dropShard(this.shards.get(change.shard)!);
     for (const [at, part] of parts.entries()) {
       const shard = this.shards.get(part.shard)!;
-      if (at > 0 && isLed && this.world.time.chance(PART_GAP.probability)) this.leaveGap();
+      // Only a part with replies becomes known elsewhere before its event arrives.
+      if (at > 0 && shard.proposals.get(index)?.replies.length) this.leaveGap();
       if (index > shard.loadedAt) this.apply(shard, index, part.body);
     }
     if (group.isShared ? leader === this.node : isLed && parts.length === 0)

@@ -213,6 +213,9 @@ export class SimulatedEngine extends ViewEngine implements NativeEngine {
   bindShard(id: number): void {
     const shard = this.shards.get(id);
     if (shard === undefined) throw refusal("NOT_FOUND", `shard ${id} is not here`);
+    // The new machine numbers its proposals from 1 again, and would take these results for its own.
+    if (shard.undecided + shard.proposals.size > 0)
+      this.world.time.fail(new Error(`shard ${id} is bound before its proposals are answered`));
     this.push(events.bound(id));
     shard.isBound = true;
   }

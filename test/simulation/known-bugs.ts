@@ -7,12 +7,15 @@ import { LocalCalls } from "../../ts/calls/write/commands.ts";
 import type { SlowRequest } from "../../ts/calls/write/in-flight.ts";
 import { Lanes } from "../../ts/calls/write/lanes.ts";
 import { RetryBatcher } from "../../ts/calls/write/retries.ts";
+import { ShardLists } from "../../ts/cluster/groups/shard-list.ts";
 import { RangeTransfer } from "../../ts/cluster/resharding/transfer.ts";
 import { SnapshotParticipant } from "../../ts/cluster/snapshots/participant.ts";
 import { ReadViews } from "../../ts/cluster/snapshots/read-views.ts";
 import { ShardOptions } from "../../ts/node/keyspaces/shard-options.ts";
 import { Snapshots } from "../../ts/node/keyspaces/snapshots.ts";
+import { UnboundSenders } from "../../ts/node/keyspaces/unbound-senders.ts";
 import { Lock } from "../../ts/parts/lock/lock.ts";
+import { AppliedIndex } from "../../ts/replica/host/applied-index.ts";
 import { Host } from "../../ts/replica/host/host.ts";
 import { Leases } from "../../ts/replica/host/leases.ts";
 import { Replica } from "../../ts/replica/host/replica.ts";
@@ -34,6 +37,7 @@ import { CommitRecords } from "../../ts/shard/leader/transactions/commit-records
 import { KeyLocks } from "../../ts/shard/leader/transactions/key-locks.ts";
 import type { Pause } from "../../ts/shard/leader/transactions/pauses.ts";
 import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-transactions.ts";
+import { UnboundSender } from "../../ts/shard/leader/transfer/unbound-sender.ts";
 import { KeyQueues } from "../../ts/shard/leader/write/key-queues.ts";
 import { ShardIds } from "../../ts/shard/leader/write/shard-ids.ts";
 import { EMPTY_TALLY, NONE, withCertificate } from "../unit/cluster/resharding/certificate.ts";
@@ -404,11 +408,108 @@ const TASK_BUGS: readonly KnownBug[] = [
   },
 ];
 
+type EntryApplied = (
+  replica: Replica,
+  type: number,
+  from: unknown,
+  at: number,
+  index: number,
+) => void;
+
+/** Advances a shard's applied index as soon as its own part is handled. */
+function afterOwnPart(real: EntryApplied) {
+  return function entryApplied(this: Host, ...event: Parameters<EntryApplied>) {
+    real.apply(this, event);
+    event[0].skipTo(event[4]);
+  };
+}
+
+/** Gives a shard an applied index of its own, which starts at that of its group. */
+function withOwnIndex(real: Host["attach"]) {
+  return function attach(this: Host, ...args: Parameters<Host["attach"]>) {
+    const replica = real.apply(this, args);
+    const progress = Object.assign(new AppliedIndex(), { value: replica.applied });
+    return Object.assign<Replica, object>(replica, { progress });
+  };
+}
+
+/** Binds a shard without telling it who leads its group. */
+function bindSilently(hosted: { isBound: boolean }): void {
+  hosted.isBound = true;
+}
+
+/** Tells a shard about its group's leadership only when it is bound. */
+function onlyAtBinding(real: (hosted: object, ...event: unknown[]) => void) {
+  return function shareLeadership(
+    this: Host,
+    hosted: { shards: Set<unknown> },
+    ...event: unknown[]
+  ) {
+    const { shards } = hosted;
+    hosted.shards = new Set();
+    real.call(this, hosted, ...event);
+    hosted.shards = shards;
+  };
+}
+
+/** Shows a leader no shard that it could remove. */
+function onlyAdding(real: (group: number) => Promise<void>) {
+  return function change(this: ShardLists, group: number) {
+    return real.call(Object.create(this, { shardsIn: { value: () => [] } }), group);
+  };
+}
+
+const UNSERVED =
+  /has completed nothing|no success of final read|a workflow is left|no a cluster|no rest of the nodes/;
+
+const SHARING_BUGS: readonly KnownBug[] = [
+  {
+    name: "each shard of a shared group has its own applied index",
+    inject: () =>
+      together([
+        patch(Host.prototype, "attach", withOwnIndex),
+        patch(Host.prototype, "entryApplied", afterOwnPart),
+      ]),
+    violation: /a read of the quiet .* took|no success of final read/,
+  },
+  {
+    name: "a shared group's entry counts as applied after its first part",
+    inject: () => patch(Host.prototype, "entryApplied", afterOwnPart),
+    violation: /missed .*, which was acknowledged/,
+  },
+  {
+    name: "a shard that is bound late does not learn who leads its group",
+    inject: () => patch(Host.prototype, "bound", () => bindSilently),
+    violation: UNSERVED,
+  },
+  {
+    name: "a shared group's later leaders are not passed on to its shards",
+    inject: () => patch(Host.prototype, "shareLeadership", onlyAtBinding),
+    violation: UNSERVED,
+  },
+  {
+    name: "a module is bound while its stand-in has a step in flight",
+    inject: () => patch(UnboundSender.prototype, "drain", () => async () => undefined),
+    violation: /is bound before its proposals are answered/,
+  },
+  {
+    name: "a shard cannot leave a leader that lacks its module",
+    inject: () => patch(UnboundSenders.prototype, "attach", () => () => undefined),
+    violation: UNSERVED,
+  },
+  {
+    name: "a deleted shard stays in its group's log",
+    inject: () => patch(ShardLists.prototype, "change", onlyAdding),
+    violation: /disagree about shard/,
+  },
+];
+
 export const KNOWN_BUGS: readonly KnownBug[] = [
   ...NATIVE_SHARD_BUGS,
   ...TASK_BUGS,
   ...TRANSACTION_BUGS.map((bug) => ({ ...bug, tasks: ["transactions"] as const })),
   ...SNAPSHOT_BUGS.map((bug) => ({ ...bug, tasks: ["snapshots"] as const })),
+  ...SHARING_BUGS.map((bug) => ({ ...bug, tasks: ["sharing"] as const })),
   ...COMMAND_LOG_BUGS.map((bug) => ({ ...bug, tasks: ["groups"] as const })),
   {
     name: "a lock is renewed only locally",

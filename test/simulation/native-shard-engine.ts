@@ -113,7 +113,9 @@ export class NativeShardEngine extends EngineCore {
       time.schedule(this.owner, wait, () => this.push(eventFrames.notTaken(id, number, false)));
       return;
     }
+    shard.undecided++;
     const done = (outcome: Outcome, index: number) => {
+      shard.undecided--;
       const isToCome =
         outcome === "applied" && this.shards.get(id) === shard && open.deliveredIndex < index;
       if (isToCome) shard.proposals.set(index, { number, replies: replies ?? NOTHING });

@@ -21,6 +21,8 @@ export class OpenShard {
   readonly time: GroupTime;
   /** Proposal numbers of this node's unapplied entries, by log index. */
   readonly proposals = new Map<number, { readonly number: number; readonly replies: Uint8Array }>();
+  /** The number of its proposals that have yet to be committed or lost. */
+  undecided = 0;
   /** Whether the JS runtime has its module, provided that it has bound the group. */
   isBound: boolean;
   /** The index of the file that it was loaded from. Earlier entries are replayed only for others. */

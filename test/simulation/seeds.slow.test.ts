@@ -7,7 +7,8 @@
  * "churn" (short-lived instances are killed), "eviction" (sessions are evicted before retries),
  * "puts" (puts beside commands and transactions),
  * "transactions" (transactions as the only background task), "indexes" (races for the terms of a
- * unique index), "snapshots" (snapshot reads beside transactions) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
+ * unique index), "snapshots" (snapshot reads beside transactions),
+ * "sharing" (shards enter and leave shared groups, whose members lack some modules) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
  */
 
 import { afterAll, expect, test } from "vitest";
@@ -69,6 +70,15 @@ test.each(isWanted("snapshots") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? cou
     const { tasks } = await simulate(seed, { duration, tasks: ["snapshots"], callersPerNode: 0 });
     expect(tasks.get("final snapshot: done")).toBe(1);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, snapshots`, tasks);
+  },
+);
+
+test.each(isWanted("sharing") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? count : 2) : [])(
+  "all invariants hold for seed %i, mode sharing",
+  async (seed) => {
+    const { tasks } = await simulate(seed, { duration, tasks: ["sharing", "removals"] });
+    expect(tasks.get("command (tenants): done")).toBeGreaterThan(0);
+    if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, sharing`, tasks);
   },
 );
 

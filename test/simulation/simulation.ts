@@ -32,7 +32,7 @@ import {
   simulateTurns,
   slowCommands,
 } from "./patch.ts";
-import { changePolicies, FEW } from "./policies.ts";
+import { changePolicies, FEW, policyIn } from "./policies.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { BackgroundTasks } from "./tasks/all.ts";
 import { TRANSIENT_GROUP } from "./tasks/transient-group.ts";
@@ -86,8 +86,8 @@ export async function simulate(seed: number, options: RunOptions = {}): Promise<
   const expectLess = allowLoadShedding();
   const realTurns = simulateTurns(simulation.time, seed % 5 < 2);
   const { duration = DURATION } = options;
-  const only = ["transactions", "backlog", "indexes", "snapshots"].find(
-    (kind) => kind === options.tasks?.join(),
+  const only = ["transactions", "backlog", "indexes", "snapshots", "sharing"].find(
+    (kind) => kind === options.tasks?.[0],
   );
   const way = only ?? "kept";
   const again = `node scripts/simulate.mjs --seed ${seed} --duration ${duration} --way ${way}`;
@@ -139,6 +139,7 @@ class Simulation {
     this.options = options;
     this.time = new VirtualTime(seed);
     this.world = new World(this.time);
+    this.world.isSharing = options.tasks?.includes("sharing") || seed % 4 >= 2;
     this.progress = new ProgressChecker(this.time);
     this.world.chaos.keepsOrder = options.keepsOrder ?? true;
     this.calls = new Calls(this.time);
@@ -289,10 +290,16 @@ class Simulation {
     const module = randomWorkload.module(
       bulkWorkload.module(ttlWorkload.module(alarms.module(mutatingModule()))),
     );
-    return kv.openKeyspace(KEYSPACE, { ...module, copies: this.copies }, hook, FEW, {
-      ...randomWorkload.options,
-      ...(this.tasks.hasListings && { ordered: true }),
-    });
+    return kv.openKeyspace(
+      KEYSPACE,
+      { ...module, copies: this.copies },
+      hook,
+      policyIn(this.world, FEW),
+      {
+        ...randomWorkload.options,
+        ...(this.tasks.hasListings && { ordered: true }),
+      },
+    );
   }
 
   private crash(node: SimulatedNode, away: number): void {
@@ -499,7 +506,9 @@ class Simulation {
       const groups = [...this.world.groups.values()];
       const wanted = groups.filter(({ id }) => this.oracle.isWanted(id));
       this.served.poll(wanted, this.time.now, (id) => this.tasks.mayLackCode(id));
-      this.progress.poll(wanted, this.world.chaos.lost > 0);
+      // A tenant without its module excuses no other keyspace.
+      const needed = wanted.filter(({ id }) => !this.tasks.isOfTenants(id));
+      this.progress.poll(needed, this.world.chaos.lost > 0);
       this.watchGroups();
     });
   }

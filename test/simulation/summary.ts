@@ -17,6 +17,7 @@ export type TaskKind =
   | "pauses"
   | "indexes"
   | "snapshots"
+  | "sharing"
   | "backlog";
 
 export interface RunOptions {

@@ -58,6 +58,8 @@ export class World {
   /** The end of the trace, for failure reports. */
   readonly recent: string[] = [];
   hash = 0x811c9dc5;
+  /** Whether the workloads' keyspaces have the automatic policy, and so share groups. */
+  isSharing = false;
   /** Whether any wall clock was ever skewed. */
   wasClockMoved = false;
   /** Whether to print the trace. */

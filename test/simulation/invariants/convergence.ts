@@ -3,7 +3,13 @@
  * options and replica count (docs/internals/cluster.md).
  */
 import { type DirectoryState, needsMigration } from "../../../ts/cluster/directory/state.ts";
-import { FLEET_GROUP, type FleetState, groupById } from "../../../ts/cluster/placement/state.ts";
+import {
+  FLEET_GROUP,
+  type FleetState,
+  groupById,
+  isBoundAnywhere,
+} from "../../../ts/cluster/placement/state.ts";
+import { mayShare } from "../../../ts/cluster/planner/departures.ts";
 import type { World } from "../world.ts";
 
 /** Describes the first thing that has not converged, if any. */
@@ -26,7 +32,12 @@ export function findConvergenceProblem(
       const isAhead = world.running.some(
         ({ owner }) => shard.changedAt > world.time.wallTime(owner),
       );
-      if (needsMigration(keyspace, shard) && (shard.changedBy === "attempt" || isAhead)) continue;
+      const isDelayed = shard.changedBy === "attempt" || isAhead;
+      const isShared = group.sharedGroup !== undefined;
+      if ((isShared || needsMigration(keyspace, shard)) && isDelayed) continue;
+      // Only a leader with the module can open the shard's new group.
+      if (isShared && !isBoundAnywhere(fleet, group.module)) continue;
+      if (isShared && !mayShare(keyspace)) return `${name} still shares a group`;
       const options = ["replicas", "durability", "electionTimeout"] as const;
       const other = options.find((option) => group[option] !== settings[option]);
       if (other !== undefined) return `${name} has another ${other} than its keyspace`;

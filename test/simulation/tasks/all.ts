@@ -22,6 +22,7 @@ import { Operator } from "./operator.ts";
 import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
 import { staleLeaderTask } from "./stale-leaders.ts";
+import { TENANTS, TenantTasks } from "./tenants.ts";
 import { TransactionTasks } from "./transactions.ts";
 import { guestsModule, TRANSIENT_GROUP, TransientGroup } from "./transient-group.ts";
 import { TRANSIENT_KEYSPACE, TransientKeyspace } from "./transient-keyspace.ts";
@@ -31,7 +32,7 @@ import { type Program, Workers } from "./workers.ts";
 /** Probability that a run includes each kind of task. */
 const CHOSEN = 0.5;
 /** The kinds that are expensive, and run only in modes of their own. */
-const OWN_MODES: readonly TaskKind[] = ["backlog", "indexes", "snapshots"];
+const OWN_MODES: readonly TaskKind[] = ["backlog", "indexes", "snapshots", "sharing"];
 /** How long the cluster may take to converge. */
 const CONVERGENCE_MS_MAX = 60_000;
 
@@ -62,6 +63,7 @@ export class BackgroundTasks {
   private readonly transactions: TransactionTasks;
   private readonly backlog: BacklogTasks;
   private readonly indexes: UniqueIndexTasks | undefined;
+  private readonly tenants: TenantTasks | undefined;
   private readonly workers: Workers;
   private readonly kinds: readonly TaskKind[];
   private readonly chosen: readonly Task[];
@@ -96,6 +98,7 @@ export class BackgroundTasks {
     this.transactions = new TransactionTasks(world, tasks, hasSnapshots);
     this.backlog = new BacklogTasks(world.time, tasks);
     if (options.tasks?.includes("indexes")) this.indexes = new UniqueIndexTasks(world, tasks);
+    if (options.tasks?.includes("sharing")) this.tenants = new TenantTasks(world, oracle, tasks);
     const kinds: Record<TaskKind, Task[]> = {
       backups: [backup, restore],
       removals: this.passing.all(),
@@ -113,6 +116,7 @@ export class BackgroundTasks {
       backlog: this.backlog.all(),
       indexes: this.indexes?.all() ?? [],
       snapshots: this.transactions.withSnapshots(),
+      sharing: this.tenants?.all(run.restart) ?? [],
     };
     // Pauses slow down every other task.
     const drawn = (Object.keys(kinds) as TaskKind[]).filter((kind) =>
@@ -138,7 +142,14 @@ export class BackgroundTasks {
     const isPart = [...this.parts, this.backlog].some(({ name }) =>
       `${found?.settings.keyspace}`.startsWith(name),
     );
-    return isPart || (passes && this.workers.areFew);
+    return isPart || this.isOfTenants(group) || (passes && this.workers.areFew);
+  }
+
+  /** Whether a group has no other shards than those of tenants. */
+  isOfTenants(group: number): boolean {
+    const found = this.run.oracle.fleet?.groups.byId(group);
+    const isOwn = TENANTS.includes(`${found?.settings.keyspace}`);
+    return found?.shards?.every(({ id }) => this.isOfTenants(id)) ?? isOwn;
   }
 
   private get hasTransactions(): boolean {
@@ -163,6 +174,7 @@ export class BackgroundTasks {
     await this.jobs.bind(site);
     if (this.hasTransactions) await this.transactions.bind(site);
     await this.indexes?.bind(site);
+    await this.tenants?.bind(site);
   }
 
   start(): void {
@@ -193,12 +205,14 @@ export class BackgroundTasks {
     await this.jobs.finish();
     if (this.hasTransactions) await this.transactions.finish();
     await this.indexes?.finish();
+    await this.tenants?.finish();
     if (this.kinds.includes("parts")) for (const part of this.parts) await part.finish();
     if (this.kinds.includes("backlog")) await this.backlog.finish();
     if (this.kinds.includes("removals")) await this.tasks.succeed(this.passing.use);
     if (this.kinds.includes("groups")) await this.tasks.succeed(this.group.use);
     const problem = () => findConvergenceProblem(world, oracle.fleet!, oracle.directory!);
     if (!(await world.time.run(CONVERGENCE_MS_MAX, () => !problem()))) throw new Error(problem());
+    await this.tenants?.checkQuietReads();
   }
 
   /** Checks backups against the final values. */

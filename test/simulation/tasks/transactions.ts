@@ -9,6 +9,7 @@ import {
   type LedgerView,
   type Transfer,
 } from "../invariants/ledger.ts";
+import { policyIn } from "../policies.ts";
 import type { Owner } from "../virtual-time.ts";
 import type { World } from "../world.ts";
 import { readBackups } from "./backups.ts";
@@ -119,7 +120,9 @@ export class TransactionTasks {
     const work = async (site: TaskProcess) => {
       if (!this.opened.has(site.owner)) {
         for (const name of KEYSPACES)
-          await site.kv.openKeyspace(name, ledgerModule, null, POLICY, { ordered: this.isOrdered });
+          await site.kv.openKeyspace(name, ledgerModule, null, policyIn(this.world, POLICY), {
+            ordered: this.isOrdered,
+          });
         this.opened.add(site.owner);
       }
       await run(site);

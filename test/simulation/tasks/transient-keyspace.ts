@@ -15,7 +15,9 @@ const POLICIES = [
   { maxShards: 1 },
   { maxShards: 3, maxKeysPerShard: 3 },
   { minShards: 2, maxShards: 2 },
-];
+  { kind: "automatic", maxShards: 3 },
+  { kind: "automatic", minShards: 2, maxShards: 3 },
+] as const;
 /** How long a watch may run, and how long it may outlive its keyspace. */
 const WATCH_MS_MAX = 8_000;
 const WATCH_END_MS_MAX = 25_000;

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { defineModel, RaftKVError } from "../../../ts/index.ts";
 import { NativeShard } from "../../../ts/shard/leader/native-shard.ts";
 import { type Person, UniqueTermsChecker } from "../invariants/unique-terms.ts";
+import { policyIn } from "../policies.ts";
 import type { Owner } from "../virtual-time.ts";
 import type { World } from "../world.ts";
 import { readBackups } from "./backups.ts";
@@ -51,7 +52,8 @@ const People = defineModel({
   },
 });
 
-const open = ({ kv }: TaskProcess) => kv.openKeyspace(KEYSPACE, People, { policy: POLICY });
+const open = ({ kv }: TaskProcess, world: World) =>
+  kv.openKeyspace(KEYSPACE, People, { policy: policyIn(world, POLICY) });
 type PeopleKeyspace = Awaited<ReturnType<typeof open>>;
 type Work = (people: PeopleKeyspace, site: TaskProcess) => Promise<unknown>;
 
@@ -120,7 +122,7 @@ export class UniqueIndexTasks {
 
   private task(name: string, pause: number, run: Work): Task {
     const work = async (site: TaskProcess) => {
-      const people = this.opened.get(site.owner) ?? (await open(site));
+      const people = this.opened.get(site.owner) ?? (await open(site, this.world));
       this.opened.set(site.owner, people);
       await run(people, site);
     };

@@ -50,6 +50,7 @@ class Churn implements Service {
     const time = new VirtualTime(seed);
     this.time = time;
     this.world = new World(time);
+    this.world.isSharing = seed % 4 >= 2;
     this.calls = new Calls(time);
     this.hasProbation = seed % 2 === 0;
     this.purgeWindow = time.pick([5_000, 600_000])!;

@@ -55,6 +55,7 @@ class Eviction implements Service {
     const time = new VirtualTime(seed);
     this.time = time;
     this.world = new World(time);
+    this.world.isSharing = seed % 4 >= 2;
     this.calls = new Calls(time);
     this.nodes = ["s1", "s2", "s3"].map((name) => new Instance(this, name));
     const oracle = new Oracle({

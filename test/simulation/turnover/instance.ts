@@ -8,7 +8,7 @@ import { NodeLifecycle } from "../../../ts/node/lifecycle.ts";
 import { PARTS } from "../../../ts/parts/nodes.ts";
 import { type Calls, type IdKeyspace, KEYSPACE } from "../calls.ts";
 import { mutatingModule } from "../mutating-module.ts";
-import { FEW } from "../policies.ts";
+import { FEW, policyIn } from "../policies.ts";
 import type { Owner } from "../virtual-time.ts";
 import type { World } from "../world.ts";
 
@@ -89,7 +89,10 @@ export class Instance {
     await fleet.activate(this.zone);
     this.id = lifecycle.core().nodeId;
     await this.step(() => kv.init());
-    const open = () => kv.openKeyspace(KEYSPACE, mutatingModule(), null, FEW, { replicas });
+    const open = () =>
+      kv.openKeyspace(KEYSPACE, mutatingModule(), null, policyIn(this.service.world, FEW), {
+        replicas,
+      });
     this.keyspace = await this.step(open);
     this.fleet = fleet;
     void this.count(this.keyspace);

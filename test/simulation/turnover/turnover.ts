@@ -58,6 +58,7 @@ class Turnover implements Service {
     const time = new VirtualTime(seed);
     this.time = time;
     this.world = new World(time);
+    this.world.isSharing = seed % 4 >= 2;
     this.calls = new Calls(time);
     this.hasFaults = seed % 4 !== 0;
     this.replicas = time.pick([1, 2, 3, 3, 3, 5])!;
