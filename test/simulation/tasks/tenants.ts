@@ -1,6 +1,6 @@
 /** Keyspaces that share groups with the main one, and whose modules only some processes have. */
 import { AUTOMATIC_POLICY } from "../../../ts/base/policy.ts";
-import type { Sharing } from "../../../ts/cluster/placement/commands.ts";
+import type { Sharing } from "../../../ts/base/sharing.ts";
 import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { RaftKVFunctions } from "../../../ts/node/api/raft-kv.ts";
 import { UnboundSender } from "../../../ts/shard/leader/transfer/unbound-sender.ts";
