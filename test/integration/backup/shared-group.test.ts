@@ -22,7 +22,7 @@ async function backUpDuringWrite(written: "saved" | "other") {
       if (written === "saved") engine.holdProposals([coreOf(node).group("saved_0")!.id], 0);
       await (written === "saved" ? saved : other)!.set("key", 1);
     }
-    return run(...given);
+    return Reflect.apply(run, undefined, given);
   });
   const location = join(scratchDirectory(), "backup");
   await node.fleet.admin.backup(location, { keyspaces: ["saved", "second"] });
