@@ -8,6 +8,7 @@ import { expect, it } from "vitest";
 import { openStore, type RaftKVNode, type ValuePerKey } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { WallClocks } from "../../chaos/support/clock.ts";
+import { groupOf } from "../../integration/node/sharing/support.ts";
 import { openNode, QUICK, scratchDirectory } from "../../integration/node/support/nodes.ts";
 import { eventually, shardNames } from "../../integration/node/support/waiting.ts";
 import { startCommand } from "../../integration/process/support/programs.ts";
@@ -167,6 +168,20 @@ it("a format 11 directory keeps its indexes on elements", async () => {
     { fields: ["tenant", { each: "tags" }], invalidKeys: [2] },
     { fields: [{ each: "items.sku" }], unique: true, isReady: true },
   ]);
+});
+
+it("a format 11 directory keeps its shared groups", async () => {
+  const node = await open(storedDirectory(11));
+  const add = async (name: string) =>
+    (await node.kv.openKeyspace(name, values)).command("count", { add: 1 });
+  expect([
+    await add("saved"),
+    await add("moved"),
+    await add("logged"),
+    await add("removed"),
+  ]).toEqual([3, 3, 2, 1]);
+  expect(groupOf(node, "logged")).toBe(groupOf(node, "saved"));
+  expect(groupOf(node, "moved")).not.toBe(groupOf(node, "saved"));
 });
 
 it("a format 8 directory keeps its packed jobs", async () => {

@@ -11,7 +11,7 @@
  * - `format-8.json.gz` adds feature level 2, and a queue with packed jobs.
  * - `format-9.json.gz` adds feature level 3, and a queue with limits, timeouts and a failure.
  * - `format-10.json.gz` adds feature level 4, segments of idempotency keys, puts, declared indexes, policies with a kind, and the record of restore points.
- * - `format-11.json.gz` adds feature level 5, and indexes on elements.
+ * - `format-11.json.gz` adds feature level 5, indexes on elements, and shared groups.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -68,6 +68,7 @@ async function fill(dataDir) {
   await leaveReturnedJob(node, await open("returned"), await open("unused"));
   await leaveIndexes(node, files);
   await leaveElementIndexes(node, files);
+  await leaveSharedGroup(node, files);
   await leaveTransactions(node, files);
   await leavePuts(node, await openStore({ kv: node.kv }));
 }
@@ -108,6 +109,25 @@ async function leaveElementIndexes({ kv }, snapshots) {
   await tagged.command(3, {
     set: { tenant: "acme", tags: ["a"], items: [{ sku: 1 }, { sku: 2 }] },
   });
+}
+
+/**
+ * Leaves a shared group with a manifest, a shard's snapshot and a tombstone. In the log after them, one shard
+ * enters, one leaves, and two are written.
+ * @param {import("raft-kv").RaftKVNode} node
+ * @param {() => string[]} snapshots
+ */
+async function leaveSharedGroup({ kv, fleet }, snapshots) {
+  const open = (/** @type {string} */ name) => kv.openKeyspace(name, values);
+  const [saved, moved] = [await open("saved"), await open("moved"), await open("removed")];
+  for (const keyspace of [saved, moved]) await keyspace.command("count", { add: 1 });
+  await kv.deregisterKeyspace("removed");
+  const before = new Set(snapshots());
+  for (let at = 0; snapshots().every((name) => before.has(name)); at++)
+    await saved.command("filler", { set: LARGE + at });
+  await fleet.admin.transferLeader("moved_0", await fleet.nodeName());
+  const keyspaces = [saved, moved, await open("logged")];
+  await Promise.all(keyspaces.map((keyspace) => keyspace.command("count", { add: 1 })));
 }
 
 /**

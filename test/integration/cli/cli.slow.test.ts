@@ -128,7 +128,7 @@ describe("on a node", () => {
     const stored = String.raw`1\.\d MiB of \d+\.\d [MG]iB`;
     const [status, shards] = await Promise.all([run("status"), run("shards", "store")]);
     expect(status.output).toMatch(new RegExp(`^fullest +store_0 stores ${stored}`, "m"));
-    expect(shards.output).toMatch(new RegExp(`store_0 .* ${stored}$`, "m"));
+    expect(shards.output).toMatch(new RegExp(String.raw`store_0 .* ${stored} +\d+$`, "m"));
   });
 
   test("status and the dashboard say why a full shard does not split", async () => {

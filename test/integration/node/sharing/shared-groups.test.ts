@@ -62,9 +62,10 @@ describe("three members", () => {
     await open("pinned");
     const leader = await settledLeader(cluster, "first_0");
     const other = cluster.nodes.find((member) => member !== leader) as TestNode;
+    const pinned = await node.kv.openKeyspace("pinned", counterModule);
     const counts = (async () => {
       const seen: unknown[] = [];
-      for await (const { key, after } of node.kv.keyspace("pinned").watch()) {
+      for await (const { key, after } of pinned.watch()) {
         if (key === "last") break;
         seen.push(after);
       }
