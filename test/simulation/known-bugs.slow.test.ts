@@ -3,7 +3,9 @@ import { detects } from "./bug-seeds.ts";
 import { KNOWN_BUGS } from "./known-bugs.ts";
 import { simulate } from "./simulation.ts";
 
-detects(KNOWN_BUGS, (seed, { tasks = [] }) => simulate(seed, { tasks }));
+detects(KNOWN_BUGS, (seed, { tasks = [], duration }) =>
+  simulate(seed, { tasks, ...(duration && { duration }) }),
+);
 
 detects(
   [

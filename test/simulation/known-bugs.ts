@@ -52,6 +52,8 @@ import type { TaskKind } from "./summary.ts";
 interface KnownBug extends InjectedBug {
   /** The background tasks that expose it. */
   readonly tasks?: readonly TaskKind[];
+  /** Milliseconds with faults, if longer runs would hide it. */
+  readonly duration?: number;
 }
 
 function renewUnasked(this: { extend(askedAt: number): void }): void {
@@ -496,6 +498,8 @@ const SHARING_BUGS: readonly KnownBug[] = [
     name: "a shard cannot leave a leader that lacks its module",
     inject: () => patch(UnboundSenders.prototype, "attach", () => () => undefined),
     violation: UNSERVED,
+    // Each further leader lets the shards leave whose modules it has.
+    duration: 2_500,
   },
   {
     name: "a deleted shard stays in its group's log",
