@@ -451,6 +451,7 @@ class Simulation {
         await lifecycle.deactivate();
       } catch (error) {
         this.world.trace(`does not leave yet: ${messageOf(error)}`);
+        if (!this.callers.isRunning) this.tasks.tenants?.findSuccessor(owner);
         await this.time.pause(owner, 200);
       }
     }

@@ -63,7 +63,7 @@ export class BackgroundTasks {
   private readonly transactions: TransactionTasks;
   private readonly backlog: BacklogTasks;
   private readonly indexes: UniqueIndexTasks | undefined;
-  private readonly tenants: TenantTasks | undefined;
+  readonly tenants: TenantTasks | undefined;
   private readonly workers: Workers;
   private readonly kinds: readonly TaskKind[];
   private readonly chosen: readonly Task[];

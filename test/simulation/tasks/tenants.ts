@@ -88,6 +88,15 @@ export class TenantTasks {
     checkCallOrder(this.calls.all, values);
   }
 
+  /** A process cannot leave until another has its modules. */
+  findSuccessor(leaving: Owner): void {
+    const heir = this.tasks.nodes.find((it) => it.owner !== leaving && takesGroups(it));
+    if (heir?.lifecycle === undefined) return;
+    const program = { kv: new RaftKVFunctions(heir.lifecycle), owner: heir.owner };
+    for (const name of this.modules.get(leaving) ?? [])
+      void this.world.time.as(heir.owner, () => this.bindLate(program, name));
+  }
+
   /** Call once the cluster has converged. */
   async checkQuietReads(): Promise<void> {
     const work = async (site: TaskProcess) => {
