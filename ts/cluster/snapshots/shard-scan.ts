@@ -20,6 +20,7 @@ import { nativeShardOf } from "../../shard/leader/shard-wrapper.ts";
 import { BackupReader } from "../../shard/leader/transfer/backup-reader.ts";
 import type { ChangeBase, ChunkBatch, EntryChunk } from "../../shard/protocol/scan.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
+import type { HostedGroup } from "../groups/descriptor.ts";
 import { SEE_LOST_SHARD } from "../placement/lost-nodes.ts";
 
 /** Time that a scan waits for a new leader after it finds damaged keys. */
@@ -53,7 +54,7 @@ export interface OpenedScan extends HashRange {
 export interface ScanContext {
   readonly host: Host;
   readonly engine: NativeEngine;
-  readonly groups: { unbound(group: number): { readonly name: string } | undefined };
+  readonly groups: { unbound(group: number): HostedGroup | undefined };
 }
 
 /**
@@ -102,9 +103,14 @@ export class ShardScan {
     const after = machine === undefined ? 0 : machine.hookCallsOwedAfter;
     this.hookCalls = (from, bytes) =>
       after === null ? null : cursor.hookEvents(after, from, bytes);
+    // Only a consensus group stores its hold. A keyspace's shard might have to read the disk for it.
+    const isGroup = replica
+      ? replica.machine !== machine
+      : unbound?.settings.keyspace === undefined;
+    const isHeld = isGroup && engine.findRecord(group, ENCODED_GROUP_HOLD_KEY) !== null;
     this.opened = {
       ...(new HookEventPage(this.hookCalls(0, 0)).count > 0 && { hasHookCalls: true }),
-      ...(engine.findRecord(group, ENCODED_GROUP_HOLD_KEY) !== null && { isHeld: true }),
+      ...(isHeld && { isHeld }),
       ...{ reading, start, end, keys, changes, index, at: Date.now(), isSorted: true },
       ...(base && { mark }),
       ...(isDelta && { delta: { isUnchanged } }),
