@@ -176,6 +176,11 @@ export class LocalGroups {
       : [group];
   }
 
+  /** The shared group whose local replica has a shard, or else the shard's own id. */
+  raftGroupOf(shard: number): number {
+    return this.shardLists.groupOf(shard) ?? shard;
+  }
+
   /** The open replica of the shared group that a local shard is in. */
   sharedGroupOf(shard: number): Replica | undefined {
     const group = this.shardLists.groupOf(shard);

@@ -669,6 +669,10 @@ export class Core implements NodeContext, HostListener {
     this.controller.leaderChanged(group);
   }
 
+  raftGroupOf(shard: number): number {
+    return this.groups.raftGroupOf(shard);
+  }
+
   unboundName(group: number): string | undefined {
     return this.groups.unbound(group)?.name;
   }

@@ -156,9 +156,10 @@ export class Host {
     return this.replicas.get(group)?.replica;
   }
 
-  /** This node's leadership of a group, whether or not its module is bound. */
+  /** This node's leadership of a shard or group, whether or not its module is bound. */
   leadOf(group: number): Pick<Replica, "leading" | "confirmed"> {
-    return this.replica(group) ?? this.unbound.lead(group);
+    const id = this.replicas.has(group) ? group : (this.listener.raftGroupOf?.(group) ?? group);
+    return this.replica(id) ?? this.unbound.lead(id);
   }
 
   /** All replicas of this node, apart from those of shared groups themselves. */

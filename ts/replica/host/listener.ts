@@ -69,6 +69,8 @@ export interface ClusterListener {
 export interface StateListener {
   /** The group's name, if it is open here without a bound module. */
   unboundName(group: number): string | undefined;
+  /** The shared group whose local replica has a shard, or else the shard's own id. */
+  raftGroupOf(shard: number): number;
   /** This node became the leader of an unbound group. */
   unboundElected(group: number): void;
   /** An unbound group's state is unreadable. */

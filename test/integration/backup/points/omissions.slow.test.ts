@@ -21,7 +21,8 @@ import { addPoint, contentOf, newStorage, writeNext } from "./support.ts";
 it("the last point with a keyspace that nobody opens stays until the keyspace is back", async () => {
   const [dataDir, storage] = [scratchDirectory(), newStorage()];
   const before = await openNode({ dataDir });
-  await before.kv.openKeyspace("retired", counterModule);
+  // A node without peers opens no group whose modules it lacks.
+  await before.kv.openKeyspace("retired", counterModule, null, { maxShards: 1 });
   await (await openStore({ kv: before.kv })).set("release", 1);
   await addPoint(before, storage);
   const whole = await addPoint(before, storage);
@@ -58,6 +59,19 @@ it("the last point with a keyspace that nobody opens stays until the keyspace is
   expect(await expire()).toEqual([again]);
   const names = (await collect(storage.list(""))).map(({ name }) => name);
   expect(names.filter((name) => /000000000[1-4]\.json|kept|data\/0+[12]-/.test(name))).toEqual([]);
+});
+
+it("a point has a keyspace that nobody opens if it shares the group of one that is open", async () => {
+  const dataDir = scratchDirectory();
+  const before = await openNode({ dataDir });
+  await (await before.kv.openKeyspace("retired", counterModule)).command("key", "add");
+  await openStore({ kv: before.kv });
+  await before.close();
+
+  const [node, storage] = [await openNode({ dataDir }), newStorage()];
+  await openStore({ kv: node.kv });
+  await addPoint(node, storage);
+  expect(Object.keys(await contentOf(storage.location))).toEqual(["retired", "store"]);
 });
 
 it("a lost shard stops only its own keyspace's points, even that of transaction IDs", async () => {
