@@ -12,6 +12,7 @@ import {
   keyspaceOfShardName,
 } from "../cluster/directory/state.ts";
 import type { FleetGroup } from "../cluster/placement/group.ts";
+import { SHARED_NAME } from "../cluster/placement/sharing.ts";
 import type { FleetNode } from "../cluster/placement/state.ts";
 import { shortName } from "./format.ts";
 import type { AdminPorts } from "./ports.ts";
@@ -72,13 +73,14 @@ export function currentRecords(ports: AdminPorts): FleetGroup[] {
 /** Finds an active group or shard. @throws `NOT_FOUND` */
 export function findGroup(ports: AdminPorts, name: string): FleetGroup {
   const { groups } = ports.fleet();
-  const group = currentRecord(ports, name);
+  // Tables show a shared group by its number alone.
+  const group = currentRecord(ports, name) ?? groups.get(`${SHARED_NAME}.${name}`);
   if (group?.state === "active") return group;
   throw notFound(
     "NOT_FOUND",
     "consensus group",
     name,
-    groups.values().map((known) => known.name),
+    groups.all().map((known) => known.name),
   );
 }
 

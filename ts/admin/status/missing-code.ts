@@ -31,7 +31,11 @@ export function missingCodeProblems(fleet: FleetState, directory?: DirectoryStat
       builtIn && !isHosted ? ", or once on a client, so that all members host it" : "";
     const owner = describeModuleOwner(group);
     const scope = voters.length < active.length ? "of the nodes with a disk, " : "";
-    const remedy = `${action} it on more nodes${hosting}`;
+    const isDropped = withCode.length === 0 && keyspace !== undefined;
+    const removal = isDropped
+      ? ", or remove it with deregisterKeyspace if it is no longer used"
+      : "";
+    const remedy = `${action} it on more nodes${hosting}${removal}`;
     problems.add(`${scope}${holders(withCode)} the code of ${owner}: ${remedy}`);
   }
   return [...problems];
