@@ -100,6 +100,13 @@ export function allKvs(): Kv[] {
   return [...cluster.nodes, client].map(({ kv }) => kv as Kv);
 }
 
+/** Keeps a keyspace's leaders where they are. Spreading would move them ten seconds later, amid a measurement. */
+export async function pinLeaders(keyspace: string): Promise<void> {
+  const { kv, fleet } = cluster.nodes[0]!;
+  for (const { name } of await kv.shards(keyspace))
+    await fleet.admin.transferLeader(name, (await cluster.leaderOf(name)).name);
+}
+
 async function measure<Subject>(
   subject: Subject,
   operation: Operation<Subject>,

@@ -7,7 +7,7 @@ import { afterEach, beforeAll, expect, test, vi } from "vitest";
 import { BatchCommit } from "../../../ts/calls/transactions/batch-commit.ts";
 import { Coordinator } from "../../../ts/calls/transactions/coordinator.ts";
 import { openStore, type ValuePerKey } from "../../../ts/index.ts";
-import { allKvs, type Kv, useCluster } from "./harness.ts";
+import { allKvs, type Kv, pinLeaders, useCluster } from "./harness.ts";
 
 useCluster();
 afterEach(() => void vi.restoreAllMocks());
@@ -78,6 +78,7 @@ beforeAll(async () => {
     await it.openKeyspace("durable", counters, null, one, { durability: "fsync" });
     await it.openKeyspace("halls", halls, null, one);
   }
+  await pinLeaders("spread");
   kv = allKvs().at(-1)!;
 });
 
