@@ -128,6 +128,14 @@ export class Coordinator implements Committer {
     return withFirst(shards, group)[0]?.group === group;
   }
 
+  /** Whether the local routes put all these keys in one Raft group, so that they commit in one entry. */
+  areInOneGroup(keys: readonly Pick<PlannedKey, "route" | "hash">[]): boolean {
+    const shards = keys.map(
+      ({ route, hash }) => this.router.ownerOf(route, hash) ?? CONVERTING_GROUP,
+    );
+    return !shards.includes(CONVERTING_GROUP) && this.router.shareGroup(shards);
+  }
+
   /** The groups that own the keys according to the local routes. */
   groupsOf(keys: readonly PlannedKey[]): Set<number> {
     return new Set(keys.flatMap(({ route, hash }) => this.router.ownerOf(route, hash) ?? []));

@@ -35,6 +35,8 @@ export interface RouterContext {
   localMember(): TransactionRouter | undefined;
   /** The known reason why a keyspace cannot be served. */
   absence(keyspace: number): RaftKVError | undefined;
+  /** The Raft group of a shard, as far as this node knows. */
+  raftGroupOf(shard: number): number;
   /** A keyspace in the local directory. */
   keyspace(name: string): ProbedKeyspace | undefined;
 }
@@ -72,6 +74,13 @@ export class TransactionRouter implements TransactionPeers {
   ownerOf(keyspace: number, hash: number): number | null {
     const { engine } = this.context;
     return engine.isEnding ? null : engine.findGroup(keyspace, hash);
+  }
+
+  /** Whether these shards are in one Raft group, according to the local metadata. */
+  shareGroup(shards: readonly number[]): boolean {
+    const { raftGroupOf } = this.context;
+    const group = raftGroupOf(shards[0] ?? 0);
+    return shards.every((shard) => raftGroupOf(shard) === group);
   }
 
   sendToOwner(

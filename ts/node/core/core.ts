@@ -344,6 +344,7 @@ export class Core implements NodeContext, HostListener {
       features,
       localMember: () => this.localMember?.transactionRouter,
       absence,
+      raftGroupOf: (shard) => groupById(this.fleet, shard)?.sharedGroup ?? shard,
       keyspace: (name) => this.keyspaces?.directory?.keyspaces.get(name),
     });
     this.coordinator = new Coordinator({
