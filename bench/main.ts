@@ -65,7 +65,7 @@ async function main(): Promise<void> {
   if (flags.list) {
     for (const [heading, all] of Object.entries({ Headline: SCENARIOS, Others: WORKLOADS })) {
       log(`${heading}:`);
-      for (const { name, title } of all) log(`  ${name.padEnd(14)} ${title}`);
+      for (const { name, title } of all) log(`  ${name.padEnd(19)} ${title}`);
     }
     return;
   }

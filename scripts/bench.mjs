@@ -14,6 +14,7 @@ const PROGRAMS = [
   "first-answer",
   "headline/variant",
   "headline/application",
+  "headline/keyspaces",
 ];
 /** Ignore the paths in tsconfig.json, so that "raft-kv" resolves to the built package. */
 const OPTIONS = { tsconfigRaw: "{}" };

@@ -15,7 +15,7 @@ import {
 
 const WAIT_MS_MAX = 5000;
 
-type Command = readonly (string | number)[];
+export type Command = readonly (string | number)[];
 
 /** Blocks until one replica has the connection's writes, and returns the number that have them. */
 export const WAIT_FOR_REPLICA: Command = ["wait", 1, WAIT_MS_MAX];

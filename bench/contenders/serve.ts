@@ -1,6 +1,7 @@
 /** Three raft-kv members with default settings, embedded or as `raft-kv serve` processes. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { pathToFileURL } from "node:url";
 import type { NodeOptions } from "raft-kv";
 import { freePorts, LOOPBACK, type Network, type Server, startServer } from "./peers.ts";
 
@@ -30,17 +31,21 @@ export function memberOptions(
   }));
 }
 
+/** `keyspaces` is the path of a module whose default export opens custom keyspaces. */
 export async function startServeCluster(
   directory: string,
   network: Network = LOOPBACK,
   overrides: NodeOptions = {},
+  keyspaces?: string,
 ): Promise<{ servers: Server[]; seeds: string[] }> {
   mkdirSync(directory, { recursive: true });
   const ports = await freePorts(MEMBERS);
+  const opening =
+    keyspaces && `export { default } from ${JSON.stringify(pathToFileURL(keyspaces))};`;
   const servers = memberOptions(directory, ports, network).map((options, at) => {
     const file = join(directory, `options-${at}.mjs`);
     const exported = `export const options = ${JSON.stringify({ ...options, ...overrides })};`;
-    writeFileSync(file, `${EXIT_AT_ONCE}\n${exported}`);
+    writeFileSync(file, [EXIT_AT_ONCE, exported, opening].join("\n"));
     return startServer(process.execPath, [CLI, "serve", "--module", file]);
   });
   const seeds = ports.map((port) => `${network.dial}:${port}`);

@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { packageLoader } from "../contenders/peers.ts";
 import { Tellers, type TransferLoad } from "../transactions/tellers.ts";
+import { auditCheckouts, Customers, type Ledger } from "./checkouts.ts";
 import {
   blockPeriodically,
   type KeyValueStore,
@@ -18,11 +19,12 @@ import { forEachKey, keySource, nameOf, newValue } from "./data.ts";
 import { sessionOf, startService } from "./http-service.ts";
 import { runArrivals } from "./open-loop.ts";
 import { checkReceipts, type Quotas, quotaStore, type Receipts } from "./quotas.ts";
-import { type DataSet, SMALL_DATA } from "./scenarios.ts";
+import { type CheckoutLoad, type DataSet, SMALL_DATA } from "./scenarios.ts";
 
 let connection: Connection;
 let tellers: Tellers;
 let quotas: Quotas;
+let customers: Customers;
 /** The store of the current data set, and the source of its keys. */
 let store: KeyValueStore;
 let nextKey: () => string;
@@ -57,6 +59,12 @@ async function openStore(data: DataSet): Promise<KeyValueStore> {
   return quotaStore(quotas, receiptsOf(data));
 }
 
+async function openShop(): Promise<void> {
+  if (connection.openShop === undefined) throw new Error("this contender runs no checkouts");
+  const shop = await connection.openShop();
+  customers ??= new Customers(shop);
+}
+
 async function writeOnce(): Promise<void> {
   const key = nextKey();
   await store.set(key, newValue(key));
@@ -67,15 +75,24 @@ const calls = {
     connection = await openConnection(endpoint, packageLoader(peersFolder));
   },
   async use(data: DataSet) {
-    store = await openStore(data);
+    if (data.isShop) await openShop();
+    else store = await openStore(data);
     nextKey = keySource(data);
   },
-  fill: (data: DataSet) => forEachKey(data, (key) => store.set(key, newValue(key))),
+  fill: (data: DataSet) =>
+    forEachKey(data, (key) =>
+      data.isShop ? customers.shop.restock(key) : store.set(key, newValue(key)),
+    ),
   run,
   arrive: ({ perSecond, window }: { perSecond: number; window: Window }) =>
     runArrivals(writeOnce, perSecond, window),
   receipts: async (data: DataSet) => receiptsOf(data),
   audit: (all: readonly Receipts[]) => checkReceipts(quotas, all),
+  checkout: ({ load, window }: { load: CheckoutLoad; window: Window }) =>
+    customers.run(load, nextKey, window),
+  jobsOwed: async (_: null) => customers.jobsOwed(),
+  checkoutLedger: async (_: null) => customers.takeLedger(),
+  auditCheckouts: (ledgers: readonly Ledger[]) => auditCheckouts(customers.shop, ledgers),
   block: (window: Window) => blockPeriodically(window),
   get: (key: string) => store.get(key),
   set: ({ key, value }: { key: string; value: string }) => store.set(key, value),

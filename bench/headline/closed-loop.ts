@@ -27,6 +27,8 @@ export interface Sample {
   readonly reads: Histogram;
   readonly writes: Histogram;
   readonly followerReads?: FollowerReads;
+  /** The jobs that ran in the window, if each operation adds one for a worker. */
+  readonly jobs?: number;
 }
 
 export type KeyValueStore = Pick<Contender, "get" | "set">;

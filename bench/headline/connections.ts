@@ -9,11 +9,14 @@ import type { Bank } from "../transactions/bank.ts";
 import { etcdBank } from "../transactions/etcd-bank.ts";
 import { raftKvBank } from "../transactions/raft-kv-bank.ts";
 import { redisBank } from "../transactions/redis-bank.ts";
+import type { Shop } from "./checkouts.ts";
 import type { FollowerReads, KeyValueStore } from "./closed-loop.ts";
 import { nameOf, numberOf } from "./data.ts";
 import { RATE_LIMIT, SESSION_TTL_MS, type ServiceState, type Session } from "./http-service.ts";
 import { INDEXED_SCRIPT, openModel, ownedUseOf, parseOwnedQuota } from "./models.ts";
 import { parseQuota, QUOTA_SCRIPT, type Quotas, quotaModule, useOf } from "./quotas.ts";
+import { raftKvShop, SHOP_KEYSPACES } from "./raft-kv-shop.ts";
+import { redisShop } from "./redis-shop.ts";
 import { type DataSet, PROCESSES } from "./scenarios.ts";
 
 const STARTUP_TIMEOUT_MS = 90_000;
@@ -38,6 +41,7 @@ export interface Connection {
   openStore(data: DataSet): Promise<KeyValueStore>;
   openBank(data: DataSet): Promise<Bank>;
   openQuotas?(data: DataSet): Promise<Quotas>;
+  openShop?(): Promise<Shop>;
   followerReads?(): Promise<FollowerReads>;
   openServiceState?(): Promise<ServiceState>;
 }
@@ -132,7 +136,12 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
   };
   const openBank = async (data: DataSet) =>
     raftKvBank(kv, nameOf(data), await open(nameOf(data), data));
-  return { openStore: openStores, openQuotas, openServiceState, openBank };
+  const openShop = async () => {
+    const shop = await raftKvShop(kv);
+    await Promise.all(SHOP_KEYSPACES.map((name) => waitUntilSettled(kv, name, replicas)));
+    return shop;
+  };
+  return { openStore: openStores, openShop, openQuotas, openServiceState, openBank };
 }
 
 /** Opens the keyspaces among which a data set is divided, and returns the one for each key. */
@@ -236,5 +245,6 @@ async function openRedis(packages: PackageLoader, host: string, port: number): P
     set: (key, value) => write(["set", key, value]),
   };
   const openBank = () => redisBank(packages, host, port);
-  return { openStore: async () => store, openQuotas, openServiceState, openBank };
+  const openShop = () => redisShop(reader, write, () => connectRedis(packages, port, { host }));
+  return { openStore: async () => store, openShop, openQuotas, openServiceState, openBank };
 }

@@ -8,7 +8,8 @@ const FILL_CALLERS = 1024;
 const ZIPF_DRAWS = 2 ** 19;
 
 /** A name that is unique to the data set. */
-export function nameOf({ keys, shards, stores, hasQuotas, model }: DataSet): string {
+export function nameOf({ keys, shards, stores, hasQuotas, model, isShop }: DataSet): string {
+  if (isShop) return `shop-${keys}`;
   const layout = `${shards ? `-on-${shards}` : ""}${stores ? `-in-${stores}` : ""}`;
   return `${model ?? (hasQuotas ? "quotas" : "store")}-${keys}${layout}`;
 }

@@ -11,6 +11,9 @@ import type { Endpoint } from "./connections.ts";
 import { nameOf } from "./data.ts";
 import { type ContenderName, type DataSet, PROCESSES } from "./scenarios.ts";
 
+/** The bundle of `keyspaces.ts`. */
+const KEYSPACES = join(import.meta.dirname, "keyspaces.mjs");
+
 /** Controls an application process. */
 export class Application {
   private readonly child: ChildProcess;
@@ -82,7 +85,7 @@ async function startServers(
     }
     case "clients":
     case "local-clients": {
-      const { servers, seeds } = await startServeCluster(directory, network);
+      const { servers, seeds } = await startServeCluster(directory, network, {}, KEYSPACES);
       return { servers, endpoints: forAll({ kind: name, seeds, secret: network.secret }) };
     }
     case "shared": {

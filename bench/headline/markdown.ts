@@ -70,7 +70,7 @@ function cellsOf(result: ScenarioResult, name: Entrant): Record<string, string> 
   const threadText = `${microsecondsText(of("threadMicroseconds"))}${thread ? ` (${thread})` : ""}`;
   const versus = (figure: Figure) => timesText(ratioToRedis(result, name, figure));
   const relay = result.delayMs === 0 ? {} : { "Relay CPU": percentText(of("relayCores")) };
-  if (scenarioOf(result).load.kind !== "store") {
+  if (scenarioOf(result).group === "open-loop") {
     return {
       "Requests/s": rate,
       p50: timeText(of("p50")),

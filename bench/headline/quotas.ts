@@ -47,6 +47,10 @@ export function parseQuota(text: string): Quota {
 /** The counts that one process's commands returned, by audited key. */
 export type Receipts = Map<string, number[]>;
 
+export function isAudited(key: string): boolean {
+  return key.endsWith(AUDITED_SUFFIX);
+}
+
 /** Makes each `set` of a load one command, and adds the results to `receipts`. */
 export function quotaStore(quotas: Quotas, receipts: Receipts): KeyValueStore {
   return {
@@ -54,7 +58,7 @@ export function quotaStore(quotas: Quotas, receipts: Receipts): KeyValueStore {
     async set(key, note) {
       const used = await quotas.use(key, note);
       if (!(used >= 1)) throw new Error(`a command on ${key} returned ${used}`);
-      if (!key.endsWith(AUDITED_SUFFIX)) return;
+      if (!isAudited(key)) return;
       const counts = receipts.get(key) ?? [];
       counts.push(used);
       receipts.set(key, counts);
@@ -63,7 +67,10 @@ export function quotaStore(quotas: Quotas, receipts: Receipts): KeyValueStore {
 }
 
 /** Throws unless each audited key's commands returned every count up to the stored one, once. */
-export async function checkReceipts(quotas: Quotas, all: readonly Receipts[]): Promise<void> {
+export async function checkReceipts(
+  quotas: Pick<Quotas, "read">,
+  all: readonly Receipts[],
+): Promise<void> {
   const check = async (key: string) => {
     const counts = all.flatMap((receipts) => receipts.get(key) ?? []).sort((a, b) => a - b);
     const stored = (await quotas.read(key))?.used;

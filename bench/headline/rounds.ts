@@ -1,5 +1,6 @@
 /** Measures one scenario in rounds that alternate between the contenders. */
 import { setTimeout as sleep } from "node:timers/promises";
+import { waitForJobs } from "./checkouts.ts";
 import { type Sample, sharedNow, type Window } from "./closed-loop.ts";
 import { keyAt, newValue } from "./data.ts";
 import { relayCpu } from "./delay.ts";
@@ -10,6 +11,7 @@ import { runArrivals } from "./open-loop.ts";
 import type { Timing } from "./plan.ts";
 import type { Round } from "./results.ts";
 import {
+  type CheckoutLoad,
   type ContenderName,
   type DataSet,
   type Entrant,
@@ -54,6 +56,19 @@ async function httpLoad({ applications }: Deployment, timing: Timing): Promise<L
   return async (window) => [await runArrivals(send, timing.requestsPerSecond, window)];
 }
 
+async function checkoutLoad(
+  deployment: Deployment,
+  load: CheckoutLoad,
+  timing: Timing,
+): Promise<Load> {
+  const run: Load = (window) =>
+    Promise.all(deployment.applications.map((it) => it.call("checkout", { load, window })));
+  // The warm-up after startup ran no transactions.
+  await run(windowAfter(timing.jitSeconds, 0));
+  await auditShop(deployment);
+  return run;
+}
+
 async function prepareLoad(
   deployment: Deployment,
   { load }: Scenario,
@@ -61,6 +76,7 @@ async function prepareLoad(
 ): Promise<Load> {
   if (load.kind === "http") return httpLoad(deployment, timing);
   if (load.kind === "store") return storeLoad(deployment, load);
+  if (load.kind === "checkout") return checkoutLoad(deployment, load, timing);
   const { applications } = deployment;
   const perSecond = load.perSecond / applications.length;
   return (window) =>
@@ -121,7 +137,12 @@ async function measureRound(deployment: Deployment, load: Load, timing: Timing):
   const reads = merge(samples.map((sample) => sample.reads));
   const writes = merge(samples.map((sample) => sample.writes));
   const all = merge([reads, writes]);
-  const perSecond = sum((sample) => sample.operations) / timing.seconds;
+  // Operations whose jobs pile up are not finished.
+  const finished = Math.min(
+    sum((it) => it.operations),
+    sum((it) => it.jobs ?? it.operations),
+  );
+  const perSecond = finished / timing.seconds;
   const perOperation = (used: number) =>
     used > 0 && perSecond > 0 ? (used * 1e6) / perSecond : null;
   const busiest = busiestThread(threads.before, threads.after);
@@ -158,6 +179,20 @@ export async function checkFreshness(
 async function audit({ applications }: Deployment, data: DataSet): Promise<void> {
   const all = await Promise.all(applications.map((it) => it.call("receipts", data)));
   await applications[0]?.call("audit", all);
+}
+
+/** Waits for the workers, and throws if any part of a checkout was lost or repeated. */
+async function auditShop({ applications }: Deployment): Promise<void> {
+  await waitForJobs("the number of jobs that ran", async () => {
+    const owed = await Promise.all(applications.map((it) => it.call("jobsOwed", null)));
+    // A job may run more than once.
+    return Math.max(
+      0,
+      owed.reduce((sum, jobs) => sum + jobs),
+    );
+  });
+  const ledgers = await Promise.all(applications.map((it) => it.call("checkoutLedger", null)));
+  await applications[0]?.call("auditCheckouts", ledgers);
 }
 
 export interface Observer {
@@ -211,7 +246,8 @@ export async function measureScenario(
         await deployment.use(data);
         if (load.kind === "store") await refill(deployment, load, timing);
         rounds.push(await measureRound(deployment, run, { ...timing, seconds }));
-        await checkFreshness(deployment.applications, data);
+        if (data.isShop) await auditShop(deployment);
+        else await checkFreshness(deployment.applications, data);
         if (data.hasQuotas) await audit(deployment, data);
       } catch (error) {
         await fail(deployment, error);

@@ -13,6 +13,8 @@ export interface DataSet {
   readonly hasQuotas?: boolean;
   /** The model that holds the quotas, instead of a `ValuePerKey` module. */
   readonly model?: ModelKind;
+  /** Whether the keys are the articles of the checkout. */
+  readonly isShop?: boolean;
 }
 
 /** The keyspaces of `models.ts`. */
@@ -58,6 +60,17 @@ export interface StoreLoad {
   readonly blocksOthers?: boolean;
 }
 
+/** Closed-loop checkouts. */
+export interface CheckoutLoad {
+  readonly kind: "checkout";
+  /** How raft-kv runs the transaction. Redis has one script for both. */
+  readonly form: "atomic" | "callback";
+  /** The number of callers in each process. */
+  readonly callers: number;
+  /** Whether each process also has a worker for the jobs. */
+  readonly hasWorkers: boolean;
+}
+
 /** Open-loop writes to the store. */
 interface ArrivalLoad {
   readonly kind: "arrivals";
@@ -87,7 +100,7 @@ export interface Scenario {
   /** The report section. Only `main` is in the headline plot. `further` is not repeated with delay. */
   readonly group: "main" | "further" | "open-loop";
   readonly data: DataSet;
-  readonly load: StoreLoad | ArrivalLoad | HttpLoad;
+  readonly load: StoreLoad | CheckoutLoad | ArrivalLoad | HttpLoad;
   readonly contenders: readonly ContenderName[];
   readonly targets: readonly Target[];
   /** Other data on which the members run the same load, in alternating rounds. */
@@ -204,6 +217,26 @@ const MODEL_SCENARIOS: readonly Scenario[] = [
   },
 ];
 
+/** A checkout without workers, which has the targets, and the same with them. */
+function checkouts(
+  name: string,
+  form: CheckoutLoad["form"],
+  callers: number,
+  ...targets: Target[]
+): Scenario[] {
+  const how = form === "atomic" ? "`atomic`" : "a callback";
+  const title = `Checkout with ${how}, ${callers} caller${callers === 1 ? "" : "s"} per process`;
+  return [false, true].map((hasWorkers) => ({
+    name: hasWorkers ? `${name}-workers` : name,
+    title: hasWorkers ? `${title}, with workers` : title,
+    group: "further",
+    data: { keys: 100_000, isShop: true },
+    load: { kind: "checkout", form, callers, hasWorkers },
+    contenders: ["members", "clients", "redis"],
+    targets: hasWorkers ? [] : targets,
+  }));
+}
+
 function fixedShards(shards: number, ...targets: Target[]): Scenario {
   const writes = mix(`shards${shards}`, 0, 32, ...targets);
   return {
@@ -298,6 +331,15 @@ export const SCENARIOS: readonly Scenario[] = [
     title: "Own command or Lua script, 32 callers per process, eight keyspaces",
     data: { ...SMALL_DATA, hasQuotas: true, stores: 8 },
   },
+  ...checkouts("checkoutx32", "atomic", 32, throughput("members", 0.7)),
+  ...checkouts("checkout", "atomic", 1, throughput("members", 1.1)),
+  ...checkouts(
+    "callbackx32",
+    "callback",
+    32,
+    throughput("members", 0.5),
+    throughput("clients", 0.35),
+  ),
   ...[1, 3, 6].map((shards) => fixedShards(shards)),
   fixedShards(16, throughput("members", 0.5)),
   fixedShards(64),

@@ -78,6 +78,13 @@ test("members complete the workloads of models and indexes, with their baselines
   expect(rates.map((it) => it![0]!.perSecond > 0)).toEqual(Array(8).fill(true));
 });
 
+test("members and clients complete checkouts, with and without workers", async () => {
+  const run = start("--only checkout-workers,callbackx32 --seconds 3");
+  expect(await run.code, run.output).toBe(0);
+  const rates = report().results.flatMap(({ rounds }) => [rounds.members, rounds.clients]);
+  expect(rates.map((it) => it![0]!.perSecond > 0)).toEqual(Array(4).fill(true));
+});
+
 test("members and clients complete the transaction workload", async () => {
   const run = start("--only transactions");
   expect(await run.code, run.output).toBe(0);

@@ -2,6 +2,12 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { NO_PEERS } from "../../../bench/contenders/peers.ts";
+import {
+  auditCheckouts,
+  Customers,
+  OPENING_STOCK,
+  type Shop,
+} from "../../../bench/headline/checkouts.ts";
 import { runCallers, sharedNow } from "../../../bench/headline/closed-loop.ts";
 import { drawKeys, keyAt, keySource, newValue } from "../../../bench/headline/data.ts";
 import { createHistogram, merge, quantileOf, record } from "../../../bench/headline/histogram.ts";
@@ -93,6 +99,50 @@ test.each([
   step = faultyStep;
   await useInEach();
   await expect(checkReceipts(quotas, all)).rejects.toThrow("was lost or repeated");
+});
+
+/** A shop in memory, whose checkout omits one of its effects. */
+function shopWithout(omitted: string): Shop {
+  const [texts, results] = [new Map<string, string>(), new Map<string, number>()];
+  let [left, waiting] = [OPENING_STOCK, 0];
+  let worker: ((orderId: string) => void) | undefined;
+  return {
+    restock: async () => {},
+    async checkout({ id, text }) {
+      await sleep(1);
+      if (omitted !== "ID" && results.has(id)) return results.get(id)!;
+      results.set(id, left - 1);
+      if (omitted !== "stock") left--;
+      if (omitted !== "order") texts.set(id, text);
+      if (omitted !== "job" && worker === undefined) waiting++;
+      if (omitted !== "job") worker?.(id);
+      return results.get(id)!;
+    },
+    stockOf: async () => left,
+    textOf: async (id) => texts.get(id),
+    jobsIn: async () => waiting,
+    async work(_queue, handler) {
+      worker = handler;
+    },
+  };
+}
+
+test.each([
+  ["stock", false, "was lost or repeated"],
+  ["order", false, "is not stored"],
+  ["ID", false, "and then"],
+  ["job", false, "the number of waiting jobs is off"],
+  ["job", true, "did not run"],
+])("the audit catches a checkout without its %s (workers: %s)", async (part, hasWorkers, text) => {
+  const audit = async (shop: Shop) => {
+    const customers = new Customers(shop);
+    const load = { kind: "checkout", form: "atomic", callers: 2, hasWorkers } as const;
+    // A stall can use up a window.
+    while (!(await customers.run(load, () => KEY_NAMES[0]!, windowOf(0, 20))).operations);
+    await auditCheckouts(shop, [customers.takeLedger()], 0);
+  };
+  await audit(shopWithout("nothing"));
+  await expect(audit(shopWithout(part))).rejects.toThrow(text);
 });
 
 test.each([
