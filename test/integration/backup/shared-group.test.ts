@@ -1,4 +1,4 @@
-/** A snapshot holds back only its own shards, whose log also has the writes of other keyspaces. */
+/** A snapshot of several groups holds back only its own shards, whose log also has the writes of other keyspaces. */
 import { join } from "node:path";
 import { expect, it, vi } from "vitest";
 import { openStore } from "../../../ts/index.ts";
@@ -6,12 +6,13 @@ import { coreOf } from "../node/support/internals.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
 import { contentOf } from "./points/support.ts";
 
-/** Backs up two of a group's three stores, and writes to `written` once the first views are open. */
+/** Backs up two of a group's three stores and one apart. Writes to `written` once the views are open. */
 async function backUpDuringWrite(written: "saved" | "other") {
   const node = await openNode();
   const [saved, , other] = await Promise.all(
     ["saved", "second", "other"].map((name) => openStore({ kv: node.kv, name })),
   );
+  await openStore({ kv: node.kv, name: "apart", policy: { maxShards: 1 } });
   expect((await node.fleet.admin.status()).sharedGroups).toHaveLength(1);
   const { engine, snapshots } = coreOf(node);
   const run = snapshots.run.bind(snapshots);
@@ -25,7 +26,7 @@ async function backUpDuringWrite(written: "saved" | "other") {
     return Reflect.apply(run, undefined, given);
   });
   const location = join(scratchDirectory(), "backup");
-  await node.fleet.admin.backup(location, { keyspaces: ["saved", "second"] });
+  await node.fleet.admin.backup(location, { keyspaces: ["saved", "second", "apart"] });
   return { attempts, keys: (await contentOf(location)).saved?.size };
 }
 

@@ -8,8 +8,13 @@ import type { ChangeBase } from "../../shard/protocol/scan.ts";
 import type { HashRange } from "../../shard/protocol/status.ts";
 import { type DirectoryShard, type KeyspaceEntry, parseShardName } from "../directory/state.ts";
 import { routedShards } from "../groups/availability.ts";
-import type { FleetState } from "../placement/state.ts";
-import type { PausedShard, Purpose, SnapshotParticipant } from "./participant.ts";
+import { type FleetState, groupById } from "../placement/state.ts";
+import {
+  type PausedShard,
+  type Purpose,
+  type SnapshotParticipant,
+  stopsWrites,
+} from "./participant.ts";
 import type { OpenedScan, ScanRequest } from "./shard-scan.ts";
 
 /** How long the caller waits for nodes to release a snapshot. Unreleased views expire. */
@@ -76,12 +81,13 @@ interface Attempt extends SnapshotHandle {
   readonly times: ReadonlyMap<number, number>;
 }
 
-/** Opens a node's views. Returns them with the least time for their TTLs. */
+/** Opens a node's views. Returns them with the least time for their TTLs, or `null` for a pause. */
 type OpenStep<Range> = (
   attempt: Attempt,
   node: number,
   plan: readonly PlannedRange[],
-) => Promise<{ readonly ranges: Range[]; readonly time: number | undefined }>;
+  isPaused: boolean,
+) => Promise<{ readonly ranges: Range[]; readonly time: number | undefined } | null>;
 
 /** Why a shard cannot be part of a snapshot. */
 export const OBSTACLE = {
@@ -109,6 +115,9 @@ export class ShardsUnavailable extends RaftKVError {
  * 3. They hold back all entries, and open their views.
  * 4. Each confirms that its pause has held, and resumes.
  *
+ * Shards of one group have one log, so their leader first tries without a pause or a hold: it opens
+ * all views at one entry, at which none has an intent.
+ *
  * An attempt fails as soon as a member is late in step 2 or 3. The caller may then repeat it.
  */
 export class SnapshotCoordinator {
@@ -126,9 +135,9 @@ export class SnapshotCoordinator {
     holders: readonly number[],
   ): Promise<SnapshotViews> {
     const numbers = new Map(keyspaces.map(({ name, number }) => [name, number]));
-    return this.attempt(keyspaces, "snapshot", async ({ id, shards }, node, plan) => {
+    return this.attempt(keyspaces, "snapshot", async ({ id, shards }, node, plan, isPaused) => {
       // A sole member opens all views at once, and has no follower that could be ahead of it.
-      const freezes = shards.length > 1 && this.ports.fleet().nodes.size > 1;
+      const freezes = isPaused && shards.length > 1 && this.ports.fleet().nodes.size > 1;
       const time = await this.participant.run(
         node,
         "pinViews",
@@ -137,6 +146,7 @@ export class SnapshotCoordinator {
         holders,
         freezes,
       );
+      if (time === null) return null;
       const ranges = plan.map(({ shard, group, start, end }) => {
         return { keyspace: numbers.get(shard.keyspace) as number, group, node, start, end };
       });
@@ -146,16 +156,21 @@ export class SnapshotCoordinator {
 
   /** Makes one attempt at a snapshot that is scanned. @throws `NO_LEADER`, `UPGRADE_REQUIRED` */
   openScans(keyspaces: readonly WantedKeyspace[]): Promise<SnapshotScans> {
-    return this.attempt(keyspaces, "backup", async ({ id, shards, times }, node, plan) => {
-      const freezes = shards.length > 1;
-      // 0.5.0 holds back entries only for queried views. These expire if they are not released.
-      if (freezes && !times.has(node))
-        await this.participant.run(node, "pinViews", id, groupsOf(plan), [node], true);
-      const requests = plan.map(({ shard: _, ...request }) => request);
-      const scans = await this.participant.run(node, "pin", id, requests, freezes);
-      const ranges = scans.map((scan, at) => ({ shard: (plan[at] as PlannedRange).shard, scan }));
-      return { ranges, time: scans[0]?.time };
-    });
+    return this.attempt(
+      keyspaces,
+      "backup",
+      async ({ id, shards, times }, node, plan, isPaused) => {
+        const freezes = isPaused && shards.length > 1;
+        // 0.5.0 holds back entries only for queried views. These expire if they are not released.
+        if (freezes && !times.has(node))
+          await this.participant.run(node, "pinViews", id, groupsOf(plan), [node], true);
+        const requests = plan.map(({ shard: _, ...request }) => request);
+        const scans = await this.participant.run(node, "pin", id, requests, freezes);
+        if (scans === null) return null;
+        const ranges = scans.map((scan, at) => ({ shard: (plan[at] as PlannedRange).shard, scan }));
+        return { ranges, time: scans[0]?.time };
+      },
+    );
   }
 
   /** Renews the leases of a snapshot's scans. */
@@ -217,15 +232,42 @@ export class SnapshotCoordinator {
     const shards = await this.locate(keyspaces.flatMap((it) => this.listShards(it)));
     // An intent whose home shard is lost never finishes.
     const ignoresLocks = keyspaces.some(({ lost }) => lost?.length);
-    const isSingle = shards.length === 1 && !ignoresLocks;
-    const attempt = await this.prepare(shards, isSingle ? SINGLE : work, ignoresLocks);
-    const { id, nodes, times } = attempt;
-    // A scan's module may be missing, which 0.5.0 accepts only for a backup.
-    const purpose = isSingle && (work === "snapshot" || times.size > 0) ? SINGLE : work;
-    if (purpose === "backup" && shards.length > 1) this.checkUpgraded(attempt);
+    const take = async (wanted: Purpose) => {
+      const attempt = await this.prepare(shards, wanted, ignoresLocks);
+      // A scan's module may be missing, which 0.5.0 accepts only for a backup.
+      const purpose = work === "backup" && attempt.times.size === 0 ? work : wanted;
+      if (purpose === "backup" && shards.length > 1) this.checkUpgraded(attempt);
+      return this.openAll(attempt, keyspaces, { purpose, ignoresLocks }, open);
+    };
+    const unpaused = ignoresLocks ? undefined : this.purposeWithoutPause(shards);
+    const snapshot = (unpaused && (await take(unpaused))) ?? (await take(work));
+    if (snapshot === null) throw new Error("a paused shard asked for a pause");
+    return snapshot;
+  }
+
+  private purposeWithoutPause(shards: readonly LedShard[]): Purpose | undefined {
+    if (shards.length === 1) return "snapshot of one shard";
+    const fleet = this.ports.fleet();
+    const groups = new Set(shards.map(({ group }) => groupById(fleet, group)?.sharedGroup));
+    if (groups.size !== 1 || groups.has(undefined)) return undefined;
+    // Its shards seem to have several leaders while the leadership changes.
+    const moved = shards.filter(({ node }) => node !== shards[0]?.node);
+    if (moved.length > 0) throw new ShardsUnavailable(moved.map((it) => [it, "leaderless"]));
+    return "snapshot of one group";
+  }
+
+  /** Runs the steps after the first. Returns `null` if the shards must be paused after all. */
+  private async openAll<Range>(
+    attempt: Attempt,
+    keyspaces: readonly WantedKeyspace[],
+    { purpose, ignoresLocks }: { readonly purpose: Purpose; readonly ignoresLocks: boolean },
+    open: OpenStep<Range>,
+  ): Promise<(SnapshotHandle & { readonly ranges: Range[] }) | null> {
+    const { id, nodes, shards, times } = attempt;
+    const isPaused = stopsWrites(purpose);
     try {
       // A transaction may also be waiting for a member that leads none of these shards.
-      const members = purpose === SINGLE ? [] : [...this.ports.fleet().nodes.keys()];
+      const members = isPaused ? [...this.ports.fleet().nodes.keys()] : [];
       const pausing = Promise.all(this.pauseAll(attempt, purpose));
       const replies = await this.unlessLate(attempt, members, pausing);
       const paused = new Map(replies.flat().map((shard) => [shard.group, shard]));
@@ -234,8 +276,12 @@ export class SnapshotCoordinator {
       const byKeyspace = Map.groupBy(shards, ({ keyspace }) => keyspace);
       const plan = keyspaces.flatMap((it) => planRanges(it, byKeyspace.get(it.name) ?? [], paused));
       const planOf = (node: number) => plan.filter(({ shard }) => shard.node === node);
-      const opening = Promise.all(nodes.map((node) => open(attempt, node, planOf(node))));
+      const opening = Promise.all(nodes.map((node) => open(attempt, node, planOf(node), isPaused)));
       const opened = await this.unlessLate(attempt, nodes, opening);
+      if (!opened.every((it) => it !== null)) {
+        await this.release(attempt);
+        return null;
+      }
       const time = Math.max(...times.values(), ...opened.map((it) => it.time ?? 0));
       await Promise.all(nodes.map((node) => this.participant.run(node, "confirm", id, time)));
       return { id, nodes, ranges: opened.flatMap(({ ranges }) => ranges) };
@@ -346,8 +392,6 @@ export class SnapshotCoordinator {
     return new RaftKVError("NO_LEADER", message, { keyspace: shard?.keyspace });
   }
 }
-
-const SINGLE = "snapshot of one shard";
 
 function newHandle(shards: readonly LedShard[]): SnapshotHandle {
   return { id: randomUUID(), nodes: [...new Set(shards.map(({ node }) => node))] };

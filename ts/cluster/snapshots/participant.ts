@@ -31,10 +31,12 @@ const CLOCK_WAIT_MS_MAX = 50;
 
 /**
  * A pause for a removal also stops transactions within a shard, and waits for commit records. A
- * snapshot of one shard cannot see half a transaction, so it stops none. Only 0.5.0 treats `"backup"`
- * differently from `"snapshot"`.
+ * snapshot of one shard cannot see half a transaction, so it stops none. Nor does one of a shared
+ * group, which reads all its shards at one log entry. Only 0.5.0 treats `"backup"` differently from
+ * `"snapshot"`.
  */
-export type Purpose = "backup" | "removal" | "snapshot" | "snapshot of one shard";
+export type Purpose =
+  "backup" | "removal" | "snapshot" | "snapshot of one shard" | "snapshot of one group";
 
 /** The reply to `prepare`. */
 export interface Readiness {
@@ -73,19 +75,20 @@ interface Steps {
   /**
    * Opens views for the queries of some processes, and returns the least time for their TTLs. With
    * `freezes`, the logs do not grow from then until `confirm`, so all nodes' views are of one moment.
+   * Returns `null` if a snapshot of one group needs a pause after all.
    */
   pinViews(
     id: string,
     groups: readonly number[],
     holders: readonly number[],
     freezes: boolean,
-  ): Promise<number | undefined>;
+  ): Promise<number | undefined | null>;
   /** The same for scans. */
   pin(
     id: string,
     ranges: readonly ScanRequest[],
     freezes?: boolean,
-  ): Promise<(OpenedScan & { readonly time?: number })[]>;
+  ): Promise<(OpenedScan & { readonly time?: number })[] | null>;
   /** Sets the time for TTLs, and ends the pause. @throws `NO_LEADER` if that was interrupted */
   confirm(id: string, time?: number): Promise<void>;
   /** Renews the leases of the pause and of the scans. */
@@ -149,15 +152,14 @@ export class SnapshotParticipant {
     pinViews: async (id, groups, holders, freezes) => {
       if (freezes) await this.freeze(this.pauseOf(id), groups);
       const pause = this.pauseOf(id);
-      this.views.openViews(id, groups, holders);
-      return this.leastTime(pause);
+      return this.open(pause, () => this.views.openViews(id, groups, holders))?.time ?? null;
     },
     pin: async (id, ranges, freezes) => {
       if (freezes) await this.freeze(this.pauseOf(id), [...this.pauseOf(id).holds.keys()]);
       const pause = this.pauseOf(id);
-      const scans = this.views.openScans(id, ranges);
-      const time = this.leastTime(pause);
-      return scans.map((scan) => ({ ...scan, time }));
+      const atOneEntry = pause.purpose === "snapshot of one group";
+      const opened = this.open(pause, () => this.views.openScans(id, ranges, atOneEntry));
+      return opened?.views.map((scan) => ({ ...scan, time: opened.time })) ?? null;
     },
     confirm: (...args) => this.confirm(...args),
     renew: async (id) => {
@@ -206,9 +208,9 @@ export class SnapshotParticipant {
       })) as OpenedScan;
     await this.confirmLeadership([group]);
     const id = randomUUID();
-    const [scan] = this.views.openScans(id, [{ group, start: from, end: HASH_END }]);
+    const scans = this.views.openScans(id, [{ group, start: from, end: HASH_END }]);
     this.views.setTime(id, () => this.shardOf(group)?.now ?? 0);
-    return scan as OpenedScan;
+    return scans?.[0] as OpenedScan;
   }
 
   /**
@@ -358,10 +360,30 @@ export class SnapshotParticipant {
     return Promise.all(groups.map(async (group) => (await engine.groupStatus(group)).lastIndex));
   }
 
-  /** A view may lack the keys that expired by its log's time, so no view may have an earlier one. */
-  private leastTime(pause: NodePause): number {
-    for (const group of pause.holds.keys()) pause.time = Math.max(pause.time, this.logTime(group));
-    return pause.time;
+  /**
+   * Opens this node's views, and returns them with the least time for their TTLs. Both functions
+   * return `null` if the shards must be paused first.
+   */
+  private open<Views>(pause: NodePause, openViews: () => Views | null) {
+    const groups = [...pause.holds.keys()];
+    const isOneGroup = pause.purpose === "snapshot of one group";
+    // An intent that is applied after this check cannot commit before this thread reports it.
+    if (isOneGroup && groups.some((it) => this.hasStoredIntents(it))) return null;
+    const before = groups.map((it) => this.logTime(it));
+    const views = openViews();
+    if (views === null) return null;
+    // A view may lack the keys that expired by its log's time, so no view may have an earlier one.
+    for (const group of groups) pause.time = Math.max(pause.time, this.logTime(group));
+    const { time, frozen } = pause;
+    if (frozen !== undefined || groups.length === 1) return { views, time };
+    // Without a hold, a renewal can begin and end before `confirm` looks for it.
+    for (const [at, group] of groups.entries()) {
+      const shard = this.shardOf(group);
+      if (shard === undefined) continue;
+      if (mayRenew(shard, before[at] as number, time)) throw interrupted();
+      if (isOneGroup && shard.now < Math.floor(time) && shard.mayHaveExpired(time)) return null;
+    }
+    return { views, time };
   }
 
   private async confirm(id: string, time?: number): Promise<void> {
@@ -423,6 +445,12 @@ export class SnapshotParticipant {
 
   private hold(group: number, purpose: Purpose): Pause {
     if (purpose === "snapshot of one shard") return NO_PAUSE;
+    if (purpose === "snapshot of one group") {
+      // Another leader could commit an intent while the views are being opened.
+      const termOf = () => this.context.groups.sharedGroupOf(group)?.term;
+      const term = termOf();
+      return { ...NO_PAUSE, isHeld: () => termOf() === term };
+    }
     const transactions = this.shardOf(group)?.transactions;
     if (transactions !== undefined) {
       return purpose === "removal"
@@ -473,7 +501,8 @@ export class SnapshotParticipant {
   }
 }
 
-function stopsWrites(purpose: Purpose): boolean {
+/** Whether a snapshot for this purpose makes any write wait. */
+export function stopsWrites(purpose: Purpose): boolean {
   return purpose === "snapshot" || purpose === "backup";
 }
 

@@ -46,6 +46,8 @@ const RETAINED_MEMORY_SHARE = 0.5;
 const CHECK_INTERVAL_MS = 200;
 /** After this long, an RPC leaves its remaining reads to the next one. */
 const REPLY_MS = 50;
+/** How often scans are reopened to get them at one log entry, before writes are held for that. */
+const ALIGNMENTS_MAX = 8;
 /** Each incarnation has its own scan IDs, because a reader may still use one from before a restart. */
 const IDS_PER_INCARNATION: number = 2 ** 24;
 
@@ -132,24 +134,41 @@ export class ReadViews {
     }
   }
 
-  /** Opens scans of local shards, all or none. @throws `NO_LEADER`, `SHARD_BUSY`, `OVERLOADED` */
-  openScans(id: string, requests: readonly ScanRequest[]): OpenedScan[] {
+  /**
+   * Opens scans of local shards, all or none. With `atOneEntry`, the shards share a group that keeps
+   * applying entries, and the result is `null` if these always came between the scans.
+   *
+   * @throws `NO_LEADER`, `SHARD_BUSY`, `OVERLOADED`
+   */
+  openScans(id: string, requests: readonly ScanRequest[], atOneEntry = false): OpenedScan[] | null {
     if (new Set(this.scans.values().map((it) => it.id)).size >= SCANNED_SNAPSHOTS_MAX)
       throw overloaded("backups", "wait until another backup or export of this node has finished");
     // The last 48 bits of a UUID are random.
     const mark = Number.parseInt(id.slice(-12), 16) + 1;
-    const { scans } = this.add(id, [SCANNER]);
+    const opened: ShardScan[] = [];
+    const openAt = (at: number) => {
+      opened[at]?.close();
+      opened[at] = new ShardScan(
+        this.context,
+        requests[at] as ScanRequest,
+        ++this.lastScanId,
+        mark,
+      );
+    };
+    let isOpen = false;
     try {
-      return requests.map((request) => {
-        const scan = new ShardScan(this.context, request, ++this.lastScanId, mark);
-        scans.add(scan);
-        this.scans.set(scan.opened.reading, { id, scan });
-        return scan.opened;
-      });
-    } catch (error) {
-      this.close(id);
-      throw error;
+      for (const at of requests.keys()) openAt(at);
+      isOpen = !atOneEntry || this.align(opened, openAt);
+    } finally {
+      if (!isOpen) for (const scan of opened) scan.close();
     }
+    if (!isOpen) return null;
+    const { scans } = this.add(id, [SCANNER]);
+    for (const scan of opened) {
+      scans.add(scan);
+      this.scans.set(scan.opened.reading, { id, scan });
+    }
+    return opened.map((scan) => scan.opened);
   }
 
   /** Sets the time at which a snapshot judges the TTLs of each group. */
@@ -224,6 +243,21 @@ export class ReadViews {
   /** Frees all snapshots. */
   stop(): void {
     for (const id of this.snapshots.keys()) this.close(id);
+  }
+
+  /** Reopens the scans whose shards have changed, until all are of one entry. Returns whether they are. */
+  private align(scans: readonly ShardScan[], reopen: (at: number) => void): boolean {
+    const groups = [...new Set(scans.map(({ group }) => group))];
+    for (let left = ALIGNMENTS_MAX; left > 0; left--) {
+      // No entry is half applied at this instant, and a scan that is current afterwards shows it.
+      const pinned = this.context.engine.pinShards(groups);
+      if (pinned === null) throw notLeader();
+      for (const view of pinned) view.close();
+      const outdated = scans.flatMap((scan, at) => (scan.isCurrent() ? [] : [at]));
+      if (outdated.length === 0) return true;
+      for (const at of outdated) reopen(at);
+    }
+    return false;
   }
 
   private add(id: string, nodes: readonly number[], age?: Deadline): HeldSnapshot {

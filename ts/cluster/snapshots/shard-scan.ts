@@ -65,6 +65,7 @@ export class ShardScan {
   readonly group: number;
   readonly opened: OpenedScan;
   private readonly host: Host;
+  private readonly engine: NativeEngine;
   private readonly shard: string;
   private readonly entries: BackupReader;
   /** False once the replica is found damaged. The view outlives one that is moved or merged away. */
@@ -98,6 +99,7 @@ export class ShardScan {
     const index = replica?.applied ?? status.applied;
     this.group = group;
     this.host = host;
+    this.engine = engine;
     this.shard = `${(replica ?? unbound)?.name}`;
     this.entries = new BackupReader(cursor, end);
     const after = machine === undefined ? 0 : machine.hookCallsOwedAfter;
@@ -115,6 +117,14 @@ export class ShardScan {
       ...(base && { mark }),
       ...(isDelta && { delta: { isUnchanged } }),
     };
+  }
+
+  /** Whether no key of the shard has changed since the scan was opened. */
+  isCurrent(): boolean {
+    // Unlike the shard's published state, a cursor cannot lag behind an entry that is applied.
+    const cursor = this.engine.readShard(this.group, this.opened.start, 0);
+    cursor?.close();
+    return cursor?.changes === this.opened.changes;
   }
 
   /** Sets the time at which TTLs are judged. A scan with a mark includes expired keys. */
