@@ -107,7 +107,8 @@ function touchedIn(
   return entries;
 }
 
-function inOrder(chunks: ReadonlyMap<number, Uint8Array | null>): ValueChunk[] {
+/** Sorts chunks by number. */
+export function inOrder(chunks: ReadonlyMap<number, Uint8Array | null>): ValueChunk[] {
   return [...chunks].sort(([a], [b]) => a - b);
 }
 
@@ -172,8 +173,9 @@ export class ChunkedValue {
   /** `excessOf` each entry and of `rest`. */
   private readonly excess = new ChunkAmounts();
   private readonly stored: ChunkReader;
-  /** While there is a savepoint, what undoes each effect of the captures since then. */
+  /** What undoes each effect of the captures since the first savepoint, and where the last starts. */
   private undoLog: (() => void)[] | null = null;
+  private lastSavepoint = 0;
 
   /** Takes all of the value's stored chunks. */
   constructor(chunks: Iterable<ValueChunk>, size: number, stored: ChunkReader) {
@@ -348,20 +350,29 @@ export class ChunkedValue {
   /** Lets `rollBack` return to the value as last captured, until the next savepoint. */
   savepoint(): void {
     const { rest, places, size } = this;
-    this.undoLog = [() => Object.assign(this, { rest, places, size })];
+    this.undoLog ??= [];
+    this.lastSavepoint = this.undoLog.push(() => Object.assign(this, { rest, places, size })) - 1;
   }
 
-  /** Drops the savepoint. */
-  releaseSavepoint(): void {
+  get hasSavepoint(): boolean {
+    return this.undoLog !== null && this.undoLog.length > 0;
+  }
+
+  /** Drops all savepoints. */
+  releaseSavepoints(): void {
     this.undoLog = null;
   }
 
-  /** Restores the value as of the savepoint. The caller must have taken the changes since then. */
+  /** Restores the value as of the last savepoint. The caller must have taken the changes since then. */
   rollBack(): unknown {
-    const undoLog = this.undoLog ?? [];
-    this.undoLog = null;
-    for (const undo of undoLog.reverse()) undo();
+    for (const undo of this.undoLog?.splice(this.lastSavepoint).reverse() ?? []) undo();
     return this.revert();
+  }
+
+  /** Like `rollBack`, to the first savepoint. */
+  rollBackAll(): void {
+    this.lastSavepoint = 0;
+    this.rollBack();
   }
 
   /** Restores the value as last captured or loaded. */

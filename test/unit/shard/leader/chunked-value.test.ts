@@ -147,6 +147,7 @@ test.prop([fc.array(transactions, { minLength: 1, maxLength: 3 })], { numRuns: 3
     };
     for (const batch of batches) {
       const kept: ValueChunk[] = [];
+      const committed = encodeValue(expected);
       for (const [passing, failing] of batch) {
         const [before, { bytes }] = [encodeValue(expected), chunked];
         chunked.savepoint();
@@ -163,7 +164,12 @@ test.prop([fc.array(transactions, { minLength: 1, maxLength: 3 })], { numRuns: 3
         expect(encodeValue(chunked.rollBack())).toEqual(before);
         expect(chunked.bytes).toBe(bytes);
       }
-      store.take(kept);
+      if (batch.length % 3 === 2) {
+        chunked.rollBackAll();
+        expect(encodeValue(chunked.root)).toEqual(committed);
+        expected = decodeValue(committed) as Board;
+      } else store.take(kept);
+      chunked.releaseSavepoints();
       chunked.committed(null);
       expect(encodeValue(store.value)).toEqual(encodeValue(expected));
     }

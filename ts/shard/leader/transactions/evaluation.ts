@@ -81,6 +81,11 @@ export class Evaluation {
     this.isClient = isClient;
   }
 
+  /** Gives up changes that were never proposed, so that no large Map has to be decoded again. */
+  discard(): void {
+    for (const key of this.keys) key.discard();
+  }
+
   /** The results with only the refusals filled in. */
   onlyRefusals(): PackedAnswer[] {
     return this.results.map((answer) => (isRefusal(answer) ? answer : NO_RESULT));

@@ -234,6 +234,7 @@ export class ShardTransactions {
   abandonedEntryApplied(index: number): void {
     if (!this.isLeading) return;
     this.rangeChanged();
+    for (const pending of this.pending) pending.evaluation = null;
     const { held, values } = this.context.queues;
     for (const key of held) {
       key.invalidate();
@@ -489,6 +490,7 @@ export class ShardTransactions {
     const evaluation = queues.runExclusively(() =>
       this.evaluator.evaluate(request, hold.keys, isClientNode(caller.node)),
     );
+    pending.evaluation = evaluation;
     const { failure, results, drafts, keys, bytes } = evaluation;
     if (request.type === "dryRun") this.keepReserved(pending);
     if (failure !== null) this.refuse(pending, failure);
@@ -564,8 +566,9 @@ export class ShardTransactions {
   }
 
   private releaseKeys(pending: PendingRequest): void {
-    const { hold } = pending;
-    pending.hold = null;
+    const { hold, evaluation, isProposed } = pending;
+    pending.hold = pending.evaluation = null;
+    if (!isProposed) evaluation?.discard();
     if (hold !== null) this.locks.release(hold);
   }
 
@@ -820,6 +823,8 @@ class PendingRequest {
   since: number = performance.now();
   reply: (reply: TransactionReply) => void;
   hold: KeyHold | null = null;
+  /** Its operations' effects on the held keys, as long as the committed values are as it found them. */
+  evaluation: Evaluation | null = null;
   /** Whether its operations have run, and it keeps its keys until it is proposed or refused. */
   isStaged = false;
   /** Whether its section may be in the log. */

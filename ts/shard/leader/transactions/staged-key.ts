@@ -6,7 +6,8 @@ import { CHUNKED_VALUE_BYTES_MIN } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
 import { EncodedResult, type Refusal, type Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
-import { type ChunkedValue, chunksOf } from "../../cache/chunked-value.ts";
+import { type ChunkedValue, chunksOf, inOrder } from "../../cache/chunked-value.ts";
+import type { Committed } from "../../cache/committed.ts";
 import { NOBODY } from "../../commands/senders.ts";
 import { CHAINED_BASE, type Change, type Content, type EntryWriter } from "../../format/entry.ts";
 import {
@@ -93,6 +94,8 @@ export class StagedKey {
   private readonly unique: Pick<UniqueTerms, "termsOf" | "converter">;
   private alarms: Alarms | null;
   private chunked: ChunkedValue | null;
+  /** The queries' copy of a large Map, which the cache drops together with the value. */
+  private readonly former: Committed | null;
   private steps: Step[] = [];
   /** Whether `value` is still the cache's object, which commands must not modify. */
   private isShared = true;
@@ -114,6 +117,7 @@ export class StagedKey {
     this.ends = cached.ends;
     this.alarms = cached.alarms;
     this.chunked = cached.chunked;
+    this.former = cached.former?.version === cached.version ? cached.former : null;
   }
 
   get key(): unknown {
@@ -275,15 +279,30 @@ export class StagedKey {
       this.decode();
       this.terms.staged = this.unique.termsOf(this.value);
     }
-    this.chunked?.releaseSavepoint();
-    this.keepUnchangedChunks();
+    if (this.isShared) this.chunked?.releaseSavepoints();
+    if (!this.isWrite) this.discard();
+    else if (this.steps.length > 1) this.mergePatches();
     this.value = undefined;
   }
 
-  /** Returns a large Map to the cache if all commands on it have failed. */
-  private keepUnchangedChunks(): void {
-    if (this.chunked === null || this.isShared || this.isWrite) return;
-    this.chunked.revert();
+  /** Logs only the last content of each chunk, unless a hook needs the commands apart. */
+  private mergePatches(): void {
+    const chunks = new Map<number, Uint8Array | null>();
+    for (const [change, content, , , event] of this.steps) {
+      if (change !== "part" || event !== null || content === null || content instanceof Uint8Array)
+        return;
+      for (const [number, chunk] of content.chunks) chunks.set(number, chunk);
+    }
+    const [, , size, expiryField] = this.steps.at(-1) as Step;
+    this.steps = [
+      ["part", { replacesAll: false, chunks: inOrder(chunks) }, size, expiryField, null],
+    ];
+  }
+
+  /** Returns a large Map to the cache without the changes, which must never have been proposed. */
+  discard(): void {
+    if (this.chunked === null || this.isShared) return;
+    this.chunked.rollBackAll();
     [this.size, this.ends] = [this.cached.size, this.cached.ends];
     this.keepChunks(this.version);
     this.isShared = true;
@@ -307,12 +326,15 @@ export class StagedKey {
 
   /** Returns a patched large Map to the cache after its commit, since decoding it is expensive. */
   keepChunks(version: number): void {
-    const { cached, chunked, size, ends } = this;
+    const { cached, chunked, former, size, ends } = this;
     if (chunked === null || this.isShared) return;
-    chunked.committed(null);
+    chunked.releaseSavepoints();
+    const follower = former?.chunked ?? null;
+    chunked.committed(follower);
     const { root: value, bytes } = chunked;
     cached.adopt({ value, size, version, ends, alarms: null, chunked, bytes });
-    cached.holder?.weigh(cached, bytes);
+    cached.former = former && follower && { ...former, value: follower.root, size, ends, version };
+    cached.holder?.weigh(cached, cached.chunkedBytes ?? bytes);
   }
 
   /** Takes the value from the cache, which reloads it on demand. A dry run copies a large Map. */
@@ -321,6 +343,8 @@ export class StagedKey {
     if (!this.isShared || isPrimitive(this.value)) return;
     this.isShared = false;
     if (this.chunked === null || isFinal) {
+      // `discard` returns to the first savepoint, which a batch has already set.
+      if (this.chunked?.hasSavepoint === false) this.chunked.savepoint();
       this.cached.invalidate();
       return;
     }
