@@ -99,8 +99,10 @@ export async function readBooks(shop: Shop): Promise<Books> {
       }),
     });
   });
-  const unpacked = [...books.orders].filter(([, { steps }]) => !steps.includes("packed"));
-  const jobs = await Promise.all(unpacked.map(([id]) => shop.packing.get(id)));
+  const unpacked = [...books.orders].filter(
+    ([, { steps, job }]) => !steps.includes("packed") && job !== null,
+  );
+  const jobs = await Promise.all(unpacked.map(([id, { job }]) => shop.packing.get(job ?? id)));
   const ordersWithoutJob = unpacked.filter((_, at) => jobs[at] === undefined).map(([id]) => id);
   return { ...books, ordersWithoutJob };
 }

@@ -124,6 +124,8 @@ export interface OrderForm {
   quantity: number;
   /** After how many milliseconds an alarm cancels the order unless it is paid. */
   payWithinMs: number | null;
+  /** The generated ID of its job, or `null` if that is not known. Without it, the job has the order's ID. */
+  job?: string | null | undefined;
 }
 
 export interface OrderValue extends OrderForm {
@@ -139,6 +141,7 @@ export const Order = defineModel({
     product: z.string(),
     quantity: z.int(),
     payWithinMs: z.number().nullable(),
+    job: z.string().nullish(),
     state: z.enum(["open", "paid", "cancelled"]),
     paidAt: z.number().nullable(),
     steps: z.array(z.enum(["placed", "packed", "paid", "cancelled"])),

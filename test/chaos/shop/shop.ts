@@ -59,7 +59,7 @@ export async function openShop(kv: RaftKVFunctions, orderHook?: HookOf<typeof Or
       indexes: { order: { fields: ["order"], unique: true } },
     }),
     openStore<Letter>({ kv, name: "letters", ordered: true }),
-    openQueue<null>("packing", { kv, lease: JOB_LEASE_MS }),
+    openQueue<string>("packing", { kv, lease: JOB_LEASE_MS }),
   ]);
   return { kv, accounts, products, orders, carts, payments, letters, packing };
 }

@@ -6,6 +6,7 @@ import { ClusterTarget } from "../../../ts/admin/backup/target.ts";
 import type { RaftKVNode } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { Archive } from "../../../ts/parts/queue/archive/archive.ts";
+import { TransactionJobs } from "../../../ts/parts/queue/transaction-jobs.ts";
 import { lifecycleOf } from "../node/support/internals.ts";
 import { openNode, QUICK, scratchDirectory } from "../node/support/nodes.ts";
 import { collect, eventually, sleep, waitForShards } from "../node/support/waiting.ts";
@@ -94,6 +95,12 @@ it("keeps the archive closed during a stalled restore, until it is rerun or skip
   const options = { hold: { by: "restore", since: 1 } } as const;
   const ports = lifecycleOf(node).adminPorts();
   await ports.directoryCommand({ type: "setKeyspaceOptions", name: "jobs", options });
+  using routes = vi.spyOn(TransactionJobs.prototype, "dispatch");
+  await node.kv
+    .atomic()
+    .command(...queue.addCommand(jobs(0)[0]!.data))
+    .commit();
+  expect(routes.mock.calls.map(([route]) => route)).toEqual(["head", "inbox"]);
   const keys = (await collect(node.kv.keys("jobs"))).length;
   await queue.resume();
   const done: number[] = [];

@@ -273,6 +273,7 @@ const PARTS: Record<Opener, (options: Pick<parts.PartOptions, "kv">) => Promise<
       skipMissing: () => queue.skipMissing(),
       work: "a stream",
       addCommand: "sends nothing",
+      addCommandLike: "@internal",
       ...{ totals: "@internal", drainFor: "@internal", editAsSeen: "@internal" },
     });
   },

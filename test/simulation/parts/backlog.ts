@@ -2,6 +2,7 @@
  * Contention on one queue and one key. Workers get through a backlog that reaches into the archive,
  * while transactions add jobs and callers remove others. `ProgressChecker` watches all of them.
  */
+import { preparedJobs } from "../../../ts/calls/transactions/jobs.ts";
 import { openStore, type Store } from "../../../ts/index.ts";
 import { openQueue, type Queue, type QueueWorker } from "../../../ts/parts/index.ts";
 import type { Task, TaskProcess } from "../tasks/runner.ts";
@@ -12,6 +13,8 @@ import { LEASE_MS, Part } from "./part.ts";
 const BACKLOG = 150;
 const DATA = "j".repeat(32_000);
 const REFILL = 50;
+/** The share of the orders whose job has a custom id. */
+const CUSTOM_IDS = 0.1;
 const WORK_MS_MAX = 100;
 const REMOVED_AT_ONCE = 5;
 /** Beyond any jump of a wall clock, so that these jobs never become due. */
@@ -103,8 +106,12 @@ export class BacklogTasks extends Part<Shop> {
   }
 
   private async order({ queue, orders }: Shop, { kv }: TaskProcess): Promise<void> {
-    const [id] = this.newIds(1) as [string];
-    const operation = orders.atomic(kv.atomic().command(...queue.addCommand("order", { id })));
+    // Only a job without a custom id can go straight to the head.
+    const [custom] = this.newIds(1);
+    const isCustom = this.tasks.chance.chance(CUSTOM_IDS);
+    const command = queue.addCommand("order", isCustom ? { id: custom } : {});
+    const id = preparedJobs.get(command[2])!.id;
+    const operation = orders.atomic(kv.atomic().command(...command));
     try {
       await operation.set(["orders", this.count % 8], this.count).commit();
       this.added(id);

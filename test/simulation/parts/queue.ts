@@ -3,6 +3,7 @@
  * deduplicated by id. Rejected jobs never run. This includes jobs that pass through the archive or
  * are added by transactions (docs/recipes/queues.md).
  */
+import { preparedJobs } from "../../../ts/calls/transactions/jobs.ts";
 import { type Job, openQueue, type Queue, type QueueWorker } from "../../../ts/parts/index.ts";
 import type { Task, TaskProcess } from "../tasks/runner.ts";
 import type { Owner } from "../virtual-time.ts";
@@ -20,6 +21,8 @@ export class QueueTasks extends Part<Queue<string>> {
   private readonly notAdded = new Set<string>();
   /** Jobs of transactions that may not have reached the head, where ids are compared. */
   private readonly inInbox = new Set<string>();
+  /** The data of the jobs with generated ids. */
+  private readonly names = new Map<string, string>();
   private readonly begun = new Set<string>();
   private readonly done = new Set<string>();
   private readonly workers = new Map<Owner, QueueWorker<string>>();
@@ -38,6 +41,7 @@ export class QueueTasks extends Part<Queue<string>> {
       this.task("add", 300, (queue) => this.add(queue)),
       this.task("add large jobs", 6_000, (queue) => this.add(queue, BALLAST)),
       this.task("add in a transaction", 1_000, (queue, site) => this.addAtomically(queue, site)),
+      this.task("add without an id", 1_000, (queue, site) => this.addWithoutId(queue, site)),
       this.task("get", 1_000, (queue) => this.get(queue)),
       this.task("retry all", 10_000, (queue) => queue.retryDead()),
       this.task("add again", 1_000, (queue) => this.addAgain(queue)),
@@ -76,10 +80,30 @@ export class QueueTasks extends Part<Queue<string>> {
   }
 
   private addAtomically(queue: Queue<string>, { kv }: TaskProcess): Promise<void> {
-    const { data, ...options } = this.newJob();
-    const operation = kv.atomic().command(...queue.addCommand(data, options));
-    this.inInbox.add(options.id);
-    return this.record([options], () => operation.commit());
+    const { data, id, ...options } = this.newJob();
+    const operation = kv.atomic().command(...queue.addCommand(data, { id, ...options }));
+    this.inInbox.add(id);
+    return this.record([{ id }], () => operation.commit());
+  }
+
+  /** Without a custom id, a job goes to the head unless that is full or the inbox has an earlier one. */
+  private addWithoutId(queue: Queue<string>, { kv }: TaskProcess): Promise<void> {
+    const { data, id: name, ...options } = this.newJob(this.tasks.chance.pick(["", "", BALLAST]));
+    const command = queue.addCommand(data, options);
+    const id = preparedJobs.get(command[2])!.id;
+    this.names.set(id, name);
+    this.inInbox.add(id);
+    return this.record([{ id }], async () => {
+      const result = this.tasks.chance.chance(0.5)
+        ? (
+            await kv
+              .atomic()
+              .command(...command)
+              .commit()
+          )[0]
+        : await kv.transaction((tx) => tx.command(...command));
+      if (result !== id) throw new Error(`${name} has the id ${id}, not ${result}`);
+    });
   }
 
   private async record(
@@ -117,7 +141,8 @@ export class QueueTasks extends Part<Queue<string>> {
 
   private async handle(site: TaskProcess, job: Job<string>): Promise<void> {
     const { id, data, signal } = job;
-    if (data.trimEnd() !== id) this.time.fail(new Error(`${id} has the data of ${data.trimEnd()}`));
+    if (data.trimEnd() !== (this.names.get(id) ?? id))
+      this.time.fail(new Error(`${id} has the data of ${data.trimEnd()}`));
     this.begun.add(id);
     this.inInbox.delete(id);
     await this.hold(site, id, job);

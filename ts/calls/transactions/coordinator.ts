@@ -47,6 +47,8 @@ export interface CoordinatorContext {
   missed(): void;
   /** @throws `CLOSED` once the node is being closed */
   checkOpen(): void;
+  /** Whether the cluster's feature level has shared groups. */
+  hasSharedGroups(): boolean;
 }
 
 /** The keys of an attempt that one shard owns, in lock order. */
@@ -74,6 +76,11 @@ export class Coordinator implements Committer {
 
   get metrics(): TransactionMetrics {
     return this.router.metrics;
+  }
+
+  /** Only then does every leader take a transaction's job on the head of a queue. */
+  get hasSharedGroups(): boolean {
+    return this.context.hasSharedGroups();
   }
 
   /** Waits for this node's earlier commands on the keys, to keep the call order. */

@@ -4,16 +4,18 @@ import { createHash } from "node:crypto";
 import type { Key } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { type CallOutcome, type ErrorCode, RaftKVError, withoutStack } from "../../base/errors.ts";
+import { within } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import type { Refusal, Result } from "../../replica/machine/machine.ts";
-import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import { type PackedAnswer, packAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import type { Operation } from "../../shard/protocol/transaction-messages.ts";
 import { AttemptHistory, type RetryCause } from "./batch-commit.ts";
 import type { CallOrder, Ticket } from "./call-order.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { TransactionRecord } from "./ids.ts";
+import { CommitJobs, type PlannedJob, type PreparedJob } from "./jobs.ts";
 import {
   type Commit,
   Plan,
@@ -28,6 +30,11 @@ import { conflict, TimeLimit } from "./time-limit.ts";
 
 /** The runs that a callback loses before it reserves its keys, which blocks other writers. */
 const LOSSES_BEFORE_RESERVING = 2;
+/**
+ * An attempt that waits for another key holds the heads of its queues, and so holds up their workers.
+ * After this long, the next one puts its jobs in the inbox.
+ */
+const HEADS_HELD_MS_MAX = 500;
 
 /** The options of a transaction, with defaults applied. */
 export interface TransactionSettings {
@@ -67,6 +74,8 @@ export interface TransactionCall {
   readonly keyspace: PlannedKeyspace;
   readonly key: Key;
   readonly operation: Operation;
+  /** Set if it adds a job to a queue. */
+  readonly job?: PreparedJob | undefined;
 }
 
 /** The state that the attempts of one transaction share. */
@@ -120,6 +129,77 @@ abstract class TransactionRun {
   /** Identifies the transaction's content, to detect an id that is reused for another. */
   protected abstract checksum(): string;
 
+  /** Like `commit`, with the jobs on the heads of their queues if possible. */
+  protected commitWithJobs(
+    commit: Commit,
+    planned: readonly PlannedJob[],
+    history: AttemptHistory,
+    isDoomed?: () => boolean,
+  ): Promise<boolean> {
+    if (planned.length === 0) return this.commit(commit, history, isDoomed);
+    const jobs = new CommitJobs(planned);
+    return this.reportTo(jobs, commit, async () => {
+      const keys = jobs.dispatch(commit.keys, this.ports.coordinator());
+      if (keys !== undefined) {
+        const result = await this.commitOnHeads(commit, keys, jobs, history, isDoomed);
+        if (result !== undefined) return result;
+        jobs.divert();
+      }
+      return this.commit(commit, history, isDoomed);
+    });
+  }
+
+  /** Returns `undefined` if nothing was applied, and the jobs have to go to the inbox. */
+  private async commitOnHeads(
+    commit: Commit,
+    keys: readonly PlannedKey[],
+    jobs: CommitJobs,
+    history: AttemptHistory,
+    isDoomed: (() => boolean) | undefined,
+  ): Promise<boolean | undefined> {
+    const onHeads: Commit = { ...commit, keys };
+    const since = performance.now();
+    let isDiverted = false;
+    const givesUp = (failure?: RetryCause) => {
+      if (isDoomed?.()) return true;
+      if (failure === undefined) return false;
+      const isBlocked = failure === "locked" && performance.now() - since > HEADS_HELD_MS_MAX;
+      isDiverted = isBlocked || !this.ports.coordinator().areInOneGroup(keys);
+      return isDiverted;
+    };
+    try {
+      const isCommitted = await this.commit(onHeads, history, givesUp);
+      if (isDiverted || (onHeads.refused !== undefined && jobs.isRefused)) return undefined;
+      if (onHeads.refused !== undefined) commit.refused = onHeads.refused;
+      return isCommitted;
+    } catch (error) {
+      const isRefused = jobs.isRefused && hasCode(error, "COMMAND_FAILED");
+      if (isRefused || hasCode(error, "TRANSACTION_TOO_LARGE")) return undefined;
+      throw error;
+    }
+  }
+
+  /** Runs a commit, and tells the queues what became of its jobs. */
+  protected async reportTo(
+    jobs: CommitJobs,
+    commit: Commit,
+    run: () => Promise<boolean>,
+  ): Promise<boolean> {
+    try {
+      const isFinal = await run();
+      const isApplied = isFinal && commit.refused === undefined;
+      const moving = jobs.end(isApplied ? "applied" : "not applied", this.limit.leftMs);
+      if (moving === undefined) return isFinal;
+      this.ticket?.leave();
+      await within(moving, undefined, this.settings.signal);
+      return isFinal;
+    } catch (error) {
+      const isUnknown = error instanceof RaftKVError && error.outcome === "unknown";
+      void jobs.end(isUnknown ? "unknown" : "not applied");
+      throw error;
+    }
+  }
+
   /**
    * Repeats a commit until it succeeds or is `refused`, or returns `false` if a read is outdated.
    * Contention costs a bounded number of attempts, since later ones are alone and have reserved
@@ -128,16 +208,17 @@ abstract class TransactionRun {
   protected async commit(
     commit: Commit,
     history: AttemptHistory,
-    isDoomed?: () => boolean,
+    isDoomed?: (lastFailure?: RetryCause) => boolean,
   ): Promise<boolean> {
     const hasReads = commit.keys.some(({ read }) => read !== undefined);
-    for (;;) {
-      if (isDoomed?.()) return false;
+    for (let lastFailure: RetryCause | undefined; ;) {
+      if (isDoomed?.(lastFailure)) return false;
       const coordinator = this.ports.coordinator();
       const failure = await coordinator.commits.attempt(commit, history);
       this.wasBatched ||= history.wasBatched;
       if (failure === null || (failure === "outdated" && hasReads)) return failure === null;
       history.hasFailed = true;
+      lastFailure = failure;
       await this.backOff(failure);
       if (failure === "restoring") await coordinator.awaitRestore(commit.keys, this.limit);
     }
@@ -227,8 +308,14 @@ export class AtomicRun extends TransactionRun {
     const { ports, limit } = this;
     const { engine } = ports.coordinator();
     const plan = new Plan();
-    const slots = this.calls.map(({ keyspace, key, operation }) => {
+    const jobs: PlannedJob[] = [];
+    const slots = this.calls.map(({ keyspace, key, operation, job }) => {
       const planned = plan.key(engine, keyspace, key);
+      if (job !== undefined) {
+        jobs.push([job, planned]);
+        // The key takes no part in a commit on the queue's head.
+        planned.results = [packAnswer(job.id)];
+      }
       return [planned, planned.operations.push(operation) - 1] as const;
     });
     plan.checkSize();
@@ -241,7 +328,7 @@ export class AtomicRun extends TransactionRun {
     await ports.coordinator().afterCommands(plan.keys, limit);
     let thrown: unknown;
     try {
-      await this.commit(commit, history);
+      await this.commitWithJobs(commit, jobs, history);
       if (commit.refused === undefined) return results();
     } catch (error) {
       thrown = error;
@@ -269,6 +356,8 @@ export class AtomicRun extends TransactionRun {
 /** One run of an interactive transaction's callback. */
 export class CallbackRun {
   readonly plan: Plan = new Plan();
+  /** The jobs among the deferred commands, once those are planned. */
+  readonly jobs: PlannedJob[] = [];
   /** Whether a key has changed between two calls on it, or stayed locked. */
   isOutdated = false;
   /** Whether a key stayed locked before it was even read. */
@@ -356,8 +445,9 @@ export class CallbackRun {
   /** Adds the deferred commands to the plan, once the callback has returned. */
   async planDeferred(): Promise<void> {
     for (const call of this.deferred) {
-      const { keyspace, key, operation } = await call;
+      const { keyspace, key, operation, job } = await call;
       const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
+      if (job !== undefined) this.jobs.push([job, planned]);
       if (planned.operations.push(operation) === 1) await this.inOrder(planned, () => undefined);
     }
     this.plan.checkSize();
@@ -380,7 +470,12 @@ export class CallbackRun {
   }
 
   private start(call: TransactionCall): Promise<unknown> {
-    const { keyspace, key, operation } = call;
+    const { keyspace, key, operation, job } = call;
+    if (job !== undefined) {
+      // It cannot fail, and its result is known.
+      this.deferred.push(call);
+      return Promise.resolve(job.id);
+    }
     const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
     const run = async () => {
       try {
@@ -546,7 +641,7 @@ export class InteractiveRun extends TransactionRun {
     const keys = run.plan.keys.filter(({ read, operations }) => read || operations.length > 0);
     const commit: Commit = commits ? this.withId(keys, () => outcome.value) : { keys };
     try {
-      if (!(await this.commitRun(run, commit))) return false;
+      if (!(await this.commitRun(run, commit, commits ? run.jobs : []))) return false;
     } catch (reason) {
       const hasDeferred = keys.some(({ operations }) => operations.length > 0);
       if (!hasDeferred || !isCommandFailure(reason)) throw withViolatingFunction(reason, keys);
@@ -560,15 +655,18 @@ export class InteractiveRun extends TransactionRun {
     return true;
   }
 
-  private async commitRun({ queued, isDependent }: CallbackRun, commit: Commit): Promise<boolean> {
+  private async commitRun(
+    { queued, isDependent }: CallbackRun,
+    commit: Commit,
+    planned: readonly PlannedJob[],
+  ): Promise<boolean> {
     const { keys } = commit;
     if (keys.length === 0) return true;
     if (queued?.reservation !== undefined) {
-      const failure = await queued.commit(commit);
-      if (failure === null || failure === "outdated") return failure === null;
-      await this.backOff(failure);
-      if (failure === "restoring") await this.ports.coordinator().awaitRestore(keys, this.limit);
-      return false;
+      // A batch may not wait for a further key, and reserving a head would stop its workers.
+      const jobs = new CommitJobs(planned);
+      jobs.divert();
+      return this.reportTo(jobs, commit, () => this.commitInBatch(queued, commit));
     }
     if (isDependent) return false;
     const isReadOnly = keys.every(
@@ -578,8 +676,10 @@ export class InteractiveRun extends TransactionRun {
     const isSingle = keys.length === 1 && !keys[0]?.read?.isSliding && !this.triesDeferred;
     if (isReadOnly && isSingle) return true;
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
-    if (!isReadOnly || keys.some(({ read }) => !read?.exists))
-      return this.commit(commit, new AttemptHistory(this.limit), () => this.wouldFollowBatch(keys));
+    if (!isReadOnly || keys.some(({ read }) => !read?.exists)) {
+      const history = new AttemptHistory(this.limit);
+      return this.commitWithJobs(commit, planned, history, () => this.wouldFollowBatch(keys));
+    }
     for (;;) {
       const coordinator = this.ports.coordinator();
       const failure = await coordinator.validate(keys, this.limit);
@@ -587,6 +687,15 @@ export class InteractiveRun extends TransactionRun {
         return failure === null;
       await this.backOff(failure);
     }
+  }
+
+  private async commitInBatch(queued: QueuedCallback, commit: Commit): Promise<boolean> {
+    const failure = await queued.commit(commit);
+    if (failure === null || failure === "outdated") return failure === null;
+    await this.backOff(failure);
+    if (failure === "restoring")
+      await this.ports.coordinator().awaitRestore(commit.keys, this.limit);
+    return false;
   }
 
   /** Whether a first run's commit would wait for a reserved batch of this node, only to be outdated by it. */

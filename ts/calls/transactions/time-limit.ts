@@ -62,7 +62,7 @@ export class TimeLimit {
     return this.lastFailure === "unavailable" || this.lastFailure === "moved";
   }
 
-  private get leftMs(): number {
+  get leftMs(): number {
     return this.until - this.clock.now();
   }
 

@@ -8,6 +8,7 @@ import { describeInput } from "../../base/validation.ts";
 import { guardArguments, throws } from "../../calls/argument-guards.ts";
 import { type CallTarget, DEFAULT_CALL_MS, refuse } from "../../calls/call.ts";
 import type { NamedKey } from "../../calls/transactions/call-order.ts";
+import { preparedJobOf } from "../../calls/transactions/jobs.ts";
 import { tooManyBytes } from "../../calls/transactions/plan.ts";
 import {
   AtomicRun,
@@ -425,6 +426,7 @@ function captureCall(
   const copy = {
     key: copyKey(key as Key),
     operation: [isCommand, encodeCallArgument(arg, bytesMax)],
+    job: isCommand ? preparedJobOf(handle, arg) : undefined,
   } as const;
   if (known !== undefined) return { keyspace: known, ...copy };
   const plan = () => ({ keyspace: planCall(decodeValue(copy.operation[1])), ...copy });

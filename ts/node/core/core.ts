@@ -42,6 +42,7 @@ import type {
   FleetQuery,
   FleetReplies,
 } from "../../cluster/placement/commands.ts";
+import { SHARING_LEVEL } from "../../cluster/placement/feature-level.ts";
 import type { FleetGroup } from "../../cluster/placement/group.ts";
 import {
   FLEET_GROUP,
@@ -354,6 +355,7 @@ export class Core implements NodeContext, HostListener {
       absence,
       missed: known.missed,
       checkOpen: () => this.checkOpen(),
+      hasSharedGroups: () => features.isEnabled(SHARING_LEVEL),
     });
   }
 

@@ -47,10 +47,10 @@ export const READS_IN_FLIGHT_MAX = 1_000;
 
 /** Typed access to the head and the other keys of a queue. */
 export class QueueConnection {
+  readonly kv: Transactor;
   readonly keyspace: QueueKeyspace;
   /** Validated options for the jobs that this handle adds. */
   defaults: DefaultJobOptions | undefined;
-  private readonly kv: Transactor;
   private packing: Promise<void> | undefined;
   private packAfter = 0;
 

@@ -3,6 +3,7 @@ import type { ValuePerKey } from "../../node/core-api.ts";
 import { unknownRequest } from "../unknown-request.ts";
 import { leasableBytes, leasedUntil, refreshTotals } from "./active-totals.ts";
 import {
+  type Enqueue,
   HEAD_KEY,
   type QueueKey,
   RESTORE_KEY,
@@ -68,6 +69,7 @@ import {
   find,
   freeRetiredId,
   hasNext,
+  hasRoomFor,
   isRetired,
   type LeasedJob,
   lacksRoom,
@@ -248,6 +250,9 @@ type QueueValue = QueueState | SideValue | WrittenPage;
 /** The commands that are useful to operators, for error messages. */
 const OPERATOR_COMMANDS = '{"type":"pause","isPaused":true}, or raft-kv queue';
 
+/** Refuses a transaction's job. Its caller repeats the transaction with the job in the inbox. */
+const USE_INBOX = "the queue's head cannot take the job now";
+
 /** Bounds of the polling interval. It grows with the time since the last add, until polling ends. */
 const POLL_MS_MIN = 5;
 const POLL_MS_MAX = 200;
@@ -275,6 +280,8 @@ export const queueModule: ValuePerKey<
       refreshTotals(state);
       detectObjects(state);
       const result = withEndedLog(state, now, () => {
+        // Its transaction may be undone, which is expensive once entries have been deleted.
+        if (command.type === "enqueue") return enqueue(state, command, now);
         expireCompleted(state, now);
         expireLeases(state, now);
         return headCommand(state, command as HeadCommand, now);
@@ -309,6 +316,8 @@ function heldQueue(since: number): typeof queueModule {
   return {
     ...queueModule,
     command(before, size, key, command, context) {
+      // The head must stay unused, or the restore could not replace it.
+      if (command.type === "enqueue" && isHeld(key, before)) throw new Error(USE_INBOX);
       if (command.type === "work" && isHeld(key, before)) {
         const outcome = queueModule.command(before, size, key, { ...command, want: 0 }, context);
         Object.assign(outcome[0] as WorkResult, { wait: POLL_MS_MAX });
@@ -457,6 +466,16 @@ function addAll(state: QueueState, command: AddCommand, now: number): number[] |
   if (!check?.taken.length) return jobs.map((job) => add(state, job, now));
   const taken = new Set<string | null>(check.taken);
   return jobs.map((job) => (taken.has(unpackJob(job)[1]) ? DUPLICATE : add(state, job, now)));
+}
+
+function enqueue(state: QueueState, { job }: Enqueue, now: number): string | null {
+  if (state.archive === undefined || state.hasObjects || !hasRoomFor(state, job))
+    throw new Error(USE_INBOX);
+  // No reply could ask the producer to pack the job later.
+  state.isPacking = true;
+  promoteDue(state, now);
+  add(state, job, now);
+  return unpackJob(job)[1];
 }
 
 function editJob(

@@ -21,6 +21,7 @@ import {
   QueueAdmin,
   type QueueStatus,
 } from "./admin.ts";
+import type { Enqueue } from "./archive/keys.ts";
 import { JobCancelledError, JobTimeoutError, UnrecoverableError } from "./errors.ts";
 import type { QueueCounts } from "./head-queries.ts";
 import {
@@ -205,7 +206,7 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
   /**
    * Prepares a job to be added by a transaction, so that it exists if and only if the transaction
    * commits. Spread the result into `command` of `kv.atomic()` or `kv.transaction()`. The command
-   * returns the job's id, which is a UUID unless you pass one, and conflicts only over that id. A job with
+   * returns the job's id, which is a UUID unless you pass one, and never causes a conflict. A job with
    * a duplicate id is dropped without failing the transaction, so prepare each job separately.
    *
    * @param data - Any storable value of up to 1 MiB. It is copied.
@@ -217,10 +218,17 @@ export class Queue<Data = unknown> extends QueueAdmin<Data> {
    * ```
    */
   addCommand(data: Data, options?: JobOptions): AddJobCommand {
-    return [
-      this.store.keyspace,
-      ...this.store.inbox.prepare(data, options),
-    ] as unknown as AddJobCommand;
+    const { keyspace, transactionJobs } = this.store;
+    // Earlier calls of `add` go first.
+    this.flush();
+    return [keyspace, ...transactionJobs.prepare(data, options)] as unknown as AddJobCommand;
+  }
+
+  /** @internal Prepares another job with the data and options of one from `addCommand`. */
+  addCommandLike([keyspace, , command]: AddJobCommand): AddJobCommand {
+    this.flush();
+    const write = this.store.transactionJobs.prepareLike(command as Enqueue);
+    return [keyspace, ...write] as unknown as AddJobCommand;
   }
 
   /**

@@ -192,6 +192,12 @@ export function withNumericId(stored: JobRecord, job: number): JobRecord {
     : { ...record, settings };
 }
 
+/** Replaces the random id of a new job, which its data cannot contain, with another. */
+export function withGeneratedId(record: JobRecord, before: string, id: string): JobRecord {
+  if (typeof record === "string") return record.replace(before, id);
+  return { ...record, settings: { ...record.settings, id } };
+}
+
 /** Decodes a record. */
 export function readRecord(stored: JobRecord): JobContent {
   const record = unpackRecord(stored);

@@ -13,6 +13,7 @@ import { type NewJob, unpackJob } from "./job.ts";
 import type { AddResult, Assignment, IdCheck } from "./module.ts";
 import { Recaller } from "./recaller.ts";
 import { Sequencer } from "./sequencer.ts";
+import { TransactionJobs } from "./transaction-jobs.ts";
 import { DUPLICATE } from "./transitions.ts";
 
 /** The minimum interval between attempts to give the queue an archive. */
@@ -29,6 +30,7 @@ export class QueueStore extends QueueConnection {
   readonly archive: Archive = new Archive(this);
   readonly lookup: JobLookup = new JobLookup(this, this.archive, () => this.upgrade());
   readonly inbox: Inbox = new Inbox(this, this.archive, (isDoubted) => this.tryUpgrade(isDoubted));
+  readonly transactionJobs: TransactionJobs = new TransactionJobs(this, this.archive, this.inbox);
   readonly cancellations: Cancellations = new Cancellations(this);
   readonly recaller: Recaller = new Recaller(this, this.cancellations);
   /** Whether the head had an archive when it last answered. A restore can undo that. */

@@ -94,6 +94,12 @@ export function lacksRoom(state: QueueState): boolean {
   return inactiveBytes(state) > (state.archive ? INACTIVE_BYTES_MAX : UNARCHIVED_BYTES_MAX);
 }
 
+/** Whether a head with an archive still has room after taking a job, so that no add waits for it. */
+export function hasRoomFor(state: QueueState, job: NewJob): boolean {
+  const [record, id] = unpackJob(job);
+  return inactiveBytes(state) + storedBytes(record) + idBytes(id ?? "") < INACTIVE_BYTES_MAX;
+}
+
 /** Adds a job and returns its number, or `DUPLICATE` if the head knows its id. */
 export function add(state: QueueState, added: NewJob, now: number): number {
   const [record, id, delay, priority] = unpackJob(added);

@@ -1,5 +1,4 @@
 /** Builds the commands of a transaction's steps from their arguments. */
-import { copyValue } from "../../base/codec/value.ts";
 import { checkOptions, invalidOption } from "../../base/validation.ts";
 import type { JobOptions } from "../queue/job.ts";
 import type { AddJobCommand, Queue } from "../queue/queue.ts";
@@ -36,7 +35,5 @@ export function enqueueCommand(args: ArrayLike<unknown>): AddJobCommand {
  */
 export function enqueueCommands(args: readonly unknown[]): [AddJobCommand, () => AddJobCommand] {
   const sample = enqueueCommand(args);
-  const [queue, data, options] = args as [Queue, unknown, JobOptions?];
-  const copies = copyValue([data, { ...options }]);
-  return [sample, () => enqueueCommand([queue, ...copies])];
+  return [sample, () => (args[0] as Queue).addCommandLike(sample)];
 }

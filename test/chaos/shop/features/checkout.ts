@@ -5,6 +5,7 @@ import { CUSTOMERS, DELIVERY_PIECES, OPENING_STOCK, PRODUCTS } from "../models.t
 import { writeWithId } from "../writes.ts";
 
 const PAY_WITHIN_MS = 800;
+const CUSTOM_ID_SHARE = 0.4;
 /** Longer than a run and any jump of a clock, so that the queue still has every job. */
 const KEEP_JOB_MS = 30 * 24 * 3_600_000;
 
@@ -15,18 +16,21 @@ async function checkOut(caller: Caller, form: "callback" | "atomic"): Promise<vo
   const quantity = chance(0.15) ? OPENING_STOCK * 10 : anyOf([1, 2, 3]);
   const payWithinMs = chance(0.5) ? PAY_WITHIN_MS : null;
   const place = { customer: anyOf(CUSTOMERS), product: String(product), quantity, payWithinMs };
-  const job = () => packing.addCommand(null, { id, keepResult: KEEP_JOB_MS });
+  // A job with a custom ID goes through the inbox, and most others straight to the queue's head.
+  const isCustom = chance(CUSTOM_ID_SHARE);
+  const job = () => packing.addCommand(id, { ...(isCustom && { id }), keepResult: KEEP_JOB_MS });
   const ways = {
     // The step that can be refused is last, so that a refusal has something to undo.
     callback: (options: TransactionOptions) =>
       kv.transaction(async (tx) => {
-        await Promise.all([tx.command(orders, id, { place }), tx.command(...job())]);
+        await tx.command(orders, id, { place: { ...place, job: await tx.command(...job()) } });
         return tx.command(products, product, { take: quantity });
       }, options),
     atomic: (options: TransactionOptions) =>
       kv
         .atomic()
-        .command(orders, id, { place })
+        // A repeat must have the same arguments, but generates another ID.
+        .command(orders, id, { place: isCustom ? place : { ...place, job: null } })
         .command(...job())
         .command(products, product, { take: quantity })
         .commit(options),

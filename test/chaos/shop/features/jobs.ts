@@ -15,7 +15,7 @@ const POSTPONED_SHARE = 0.1;
 const POSTPONED_MS = 100;
 
 async function pack({ shop, journal, reach }: Caller, signal: AbortSignal): Promise<void> {
-  const worker = shop.packing.work(async ({ id, postpone }) => {
+  const worker = shop.packing.work(async ({ data: id, postpone }) => {
     // An attempt that fails would count towards the job's death, which long faults could cause.
     const exists = await shop.orders
       .at(id)

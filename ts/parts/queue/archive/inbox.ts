@@ -1,16 +1,20 @@
 /**
- * Jobs that an application's transaction adds. Such a transaction writes a key of its own, because
- * one that touched the head would conflict with every worker. A process then moves the jobs to the
- * head in batches: the producer right after the commit, or a worker if the producer has died.
+ * The jobs of an application's transactions that cannot go straight to the head. Each gets a key of
+ * its own. A process then moves them to the head in batches: the producer right after the commit, or
+ * a worker if the producer has died.
  */
 
-import { randomUUID } from "node:crypto";
 import { pause } from "../../../base/flow/deadline.ts";
 import { readAll } from "../../../base/flow/read-all.ts";
 import { RaftKVError } from "../../../node/core-api.ts";
-import { type QueueConnection, READS_IN_FLIGHT_MAX, TERMINAL_CODES } from "../connection.ts";
+import {
+  type QueueConnection,
+  READS_IN_FLIGHT_MAX,
+  TERMINAL_CODES,
+  type Transactor,
+} from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
-import { type JobOptions, newJob, unpackJob } from "../job.ts";
+import { type NewJob, unpackJob } from "../job.ts";
 import { bytesOf } from "../record.ts";
 import { type Archive, hasArchive } from "./archive.ts";
 import {
@@ -33,7 +37,7 @@ const POLL_MS_MAX = 1_000;
  */
 const COLLECTING_MS_MIN = 100;
 const COLLECTING_FACTOR = 10;
-/** How long a producer polls after preparing a job. Its transaction may still be retrying. */
+/** How long a producer polls after a commit. One with an unknown outcome may take effect later. */
 const EXPECTING_MS = 10_000;
 /** Bounds the memory of a pass. A larger inbox is sorted in parts. */
 const SORTED_MAX = 100_000;
@@ -50,8 +54,35 @@ export interface InboxCounts {
   readonly delayed: number;
 }
 
-/** Prepares inbox jobs and moves them to the head. */
+/** A node's jobs in a queue's inbox that its later jobs must not overtake. Its handles share this. */
+export class InboxOrder {
+  private static readonly all = new WeakMap<Transactor, Map<string, InboxOrder>>();
+  /** The jobs whose transactions are committing. */
+  committing = 0;
+  /** The number of jobs that were committed so far. */
+  committed = 0;
+  /** The jobs since the last one that the head could not take. */
+  streak = 0;
+  private moved = 0;
+
+  static of(kv: Transactor, queue: string): InboxOrder {
+    const orders = InboxOrder.all.getOrInsertComputed(kv, () => new Map());
+    return orders.getOrInsertComputed(queue, () => new InboxOrder());
+  }
+
+  get isEmpty(): boolean {
+    return this.committing === 0 && this.moved === this.committed;
+  }
+
+  /** Records that the jobs up to an earlier value of `committed` have left the inbox. */
+  markMoved(committed: number): void {
+    this.moved = Math.max(this.moved, committed);
+  }
+}
+
+/** Names the keys of inbox jobs, and moves the jobs to the head. */
 export class Inbox {
+  readonly order: InboxOrder;
   private readonly connection: QueueConnection;
   private readonly archive: Archive;
   private readonly isReady: (isDoubted: boolean) => Promise<boolean>;
@@ -68,17 +99,14 @@ export class Inbox {
 
   /** `isReady` tries to give the queue an archive, and returns whether it has one. */
   constructor(connection: QueueConnection, archive: Archive, isReady: Inbox["isReady"]) {
+    this.order = InboxOrder.of(connection.kv, connection.keyspace.name);
     this.connection = connection;
     this.archive = archive;
     this.isReady = isReady;
   }
 
-  /** Returns the key and the command that add a job. @throws `INVALID_OPTION` or `DATA_CLONE` */
-  prepare(data: unknown, options: JobOptions | undefined): Write {
-    const random = randomUUID();
-    // Validates the options as given.
-    if (options !== undefined) newJob(undefined, options);
-    const job = this.connection.newJob(data, { ...options, id: options?.id ?? random });
+  /** Returns the key and the command that store a job. Its id is `random`, unless it has a custom one. */
+  writeOf(job: NewJob, random: string): Write {
     const [record, id, delay] = unpackJob(job);
     const customId = id === random ? [] : [id as string];
     // Microseconds also order the jobs of a process's other handles.
@@ -92,6 +120,12 @@ export class Inbox {
       delay,
       ...customId,
     ];
+    if (id === random) return [place, { type: "enqueue", job }];
+    return [inboxKeyOf(id as string), { type: "enqueue", job, place }];
+  }
+
+  /** Polls for a while, because a transaction of this process has stored a job. */
+  expectJobs(): void {
     this.expectsUntil = performance.now() + EXPECTING_MS;
     if (this.interval > POLL_MS_MIN) {
       clearTimeout(this.timer);
@@ -99,8 +133,6 @@ export class Inbox {
       this.interval = POLL_MS_MIN;
     }
     this.schedule();
-    if (id === random) return [place, { type: "enqueue", job }];
-    return [inboxKeyOf(id as string), { type: "enqueue", job, place }];
   }
 
   /** Starts or stops the checks that workers need. They also detect the end of a restore. */
@@ -231,10 +263,19 @@ export class Inbox {
 
   /** Moves the jobs that were committed before this call. Returns `false` if a restore is in the way. */
   async drain(isPoll = false): Promise<boolean> {
-    const { connection } = this;
-    if ((await connection.scan({ prefix: ["inbox"], limit: 1 }).next()).done) return true;
+    const { connection, order } = this;
+    const { committed } = order;
+    if ((await connection.scan({ prefix: ["inbox"], limit: 1 }).next()).done) {
+      order.markMoved(committed);
+      return true;
+    }
     const view = isPoll ? await connection.view({ view: "archive" }) : undefined;
     if (view?.hasArchivedWaiting) await pause(this.collectingMs, undefined, true);
+    return this.moveAll();
+  }
+
+  /** Like `drain`, for an inbox that is known to have jobs. Concurrent calls share their work. */
+  moveAll(): Promise<boolean> {
     if (this.nextPass === undefined) {
       this.nextPass = this.passes.then(() => this.pass());
       this.passes = this.nextPass.catch(() => {});
@@ -244,8 +285,8 @@ export class Inbox {
 
   /** Lists the inbox during its first turn, and moves those jobs in the order of their preparation. */
   private async pass(): Promise<boolean> {
-    const { archive } = this;
-    const { nextPass } = this;
+    const { archive, nextPass, order } = this;
+    let { committed } = order;
     const since = performance.now();
     const close = () => {
       if (this.nextPass === nextPass) this.nextPass = undefined;
@@ -254,6 +295,7 @@ export class Inbox {
     let left: Entry[] = [];
     let isListed = false;
     const step = async (): Promise<boolean> => {
+      if (this.nextPass === nextPass) ({ committed } = order);
       close();
       if (left.length === 0) {
         left = await sortedPart(entries);
@@ -264,6 +306,7 @@ export class Inbox {
     try {
       // Each step takes jobs from the list, or fails to move, which `Archive` bounds.
       while (!isListed || left.length > 0) if (!(await archive.lock.run(step))) return false;
+      order.markMoved(committed);
       return true;
     } finally {
       close();

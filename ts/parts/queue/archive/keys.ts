@@ -61,12 +61,18 @@ export interface InboxJob {
 /** A value under one of these keys. */
 export type SideValue = Archived | InboxJob | number;
 
+/** Adds a transaction's job to the head, or to an inbox key that has none, and returns its id. */
+export interface Enqueue {
+  readonly type: "enqueue";
+  readonly job: NewJob;
+  readonly place?: InboxKey;
+}
+
 /** Commands on these keys. */
 export type SideCommand =
   | { readonly type: "put"; readonly value: Archived; readonly endsAt: number | undefined }
   | { readonly type: "delete" }
-  /** Stores a job in the inbox, unless the key has one, and returns its id. */
-  | { readonly type: "enqueue"; readonly job: NewJob; readonly place?: InboxKey }
+  | Enqueue
   /** On `RESTORE_KEY`: declares an interrupted restore finished. */
   | { readonly type: "finish restore" }
   /** On `RESTORE_KEY`: throws `OUTDATED` unless the key has this value. */
