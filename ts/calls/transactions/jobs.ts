@@ -47,19 +47,32 @@ export function preparedJobOf(keyspace: unknown, command: unknown): PreparedJob 
 /** A job, and its key in the inbox. */
 export type PlannedJob = readonly [job: PreparedJob, key: PlannedKey];
 
+/** An operation, by its key and its index there. */
+export type Slot = readonly [key: PlannedKey, at: number];
+
 /** The jobs of one commit. They all take the same route, which keeps their order. */
 export class CommitJobs {
   private readonly jobs: readonly PlannedJob[];
   private dispatches: JobDispatch[] = [];
-  private heads: readonly PlannedKey[] = [];
+  /** While the jobs go to the heads: their commands there, by inbox key. */
+  private readonly onHeads = new Map<PlannedKey, Slot>();
 
   constructor(jobs: readonly PlannedJob[]) {
     this.jobs = jobs;
   }
 
+  get isEmpty(): boolean {
+    return this.jobs.length === 0;
+  }
+
   /** Whether a head has refused a job. */
   get isRefused(): boolean {
-    return this.heads.some(({ thrownBy }) => thrownBy !== undefined);
+    return this.onHeads.values().some(([head]) => head.thrownBy !== undefined);
+  }
+
+  /** Returns where a planned operation runs. */
+  locate(slot: Slot): Slot {
+    return this.onHeads.get(slot[0]) ?? slot;
   }
 
   /**
@@ -92,6 +105,7 @@ export class CommitJobs {
 
   private take(route: JobRoute): void {
     void this.end("not applied");
+    if (route !== "head") this.onHeads.clear();
     this.dispatches = this.jobs.map(([job]) => job.dispatch(route));
   }
 
@@ -104,11 +118,11 @@ export class CommitJobs {
     const others = new Set(keys);
     for (const [{ headKey }, key] of this.jobs) {
       if (key.read !== undefined || key.operations.length > 1) return undefined;
-      heads.key(engine, key.keyspace, headKey).operations.push(...key.operations);
+      const head = heads.key(engine, key.keyspace, headKey);
+      this.onHeads.set(key, [head, head.operations.push(...key.operations) - 1]);
       others.delete(key);
     }
     if (others.values().some((key) => heads.find(key) !== undefined)) return undefined;
-    this.heads = heads.keys;
     return [...heads.keys, ...others];
   }
 }

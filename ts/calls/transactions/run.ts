@@ -9,7 +9,7 @@ import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import type { Refusal, Result } from "../../replica/machine/machine.ts";
-import { type PackedAnswer, packAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import type { Operation } from "../../shard/protocol/transaction-messages.ts";
 import { AttemptHistory, type RetryCause } from "./batch-commit.ts";
 import type { CallOrder, Ticket } from "./call-order.ts";
@@ -132,12 +132,11 @@ abstract class TransactionRun {
   /** Like `commit`, with the jobs on the heads of their queues if possible. */
   protected commitWithJobs(
     commit: Commit,
-    planned: readonly PlannedJob[],
+    jobs: CommitJobs,
     history: AttemptHistory,
     isDoomed?: () => boolean,
   ): Promise<boolean> {
-    if (planned.length === 0) return this.commit(commit, history, isDoomed);
-    const jobs = new CommitJobs(planned);
+    if (jobs.isEmpty) return this.commit(commit, history, isDoomed);
     return this.reportTo(jobs, commit, async () => {
       const keys = jobs.dispatch(commit.keys, this.ports.coordinator());
       if (keys !== undefined) {
@@ -308,18 +307,16 @@ export class AtomicRun extends TransactionRun {
     const { ports, limit } = this;
     const { engine } = ports.coordinator();
     const plan = new Plan();
-    const jobs: PlannedJob[] = [];
-    const slots = this.calls.map(({ keyspace, key, operation, job }) => {
+    const plannedJobs: PlannedJob[] = [];
+    const plannedSlots = this.calls.map(({ keyspace, key, operation, job }) => {
       const planned = plan.key(engine, keyspace, key);
-      if (job !== undefined) {
-        jobs.push([job, planned]);
-        // The key takes no part in a commit on the queue's head.
-        planned.results = [packAnswer(job.id)];
-      }
+      if (job !== undefined) plannedJobs.push([job, planned]);
       return [planned, planned.operations.push(operation) - 1] as const;
     });
     plan.checkSize();
-    const results = () => slots.map(([key, at]) => resultOf(key.results[at] as PackedAnswer));
+    const jobs = new CommitJobs(plannedJobs);
+    const slots = () => plannedSlots.map((slot) => jobs.locate(slot));
+    const results = () => slots().map(([key, at]) => resultOf(key.results[at] as PackedAnswer));
     const commit = this.withId(plan.keys, results);
     if (commit.keys.length === 0) return [];
     const history = new AttemptHistory(limit, this.ticket);
@@ -333,7 +330,7 @@ export class AtomicRun extends TransactionRun {
     } catch (error) {
       thrown = error;
     }
-    const at = slots.findIndex(([key, index]) => key.thrownBy === index);
+    const at = slots().findIndex(([key, index]) => key.thrownBy === index);
     const step = at < 0 ? undefined : at;
     const failure = commit.refused?.refusal ?? (thrown instanceof RaftKVError ? thrown : undefined);
     if (failure?.code === "COMMAND_FAILED" && this.settings.isFailedCheck?.(failure.message)) {
@@ -641,7 +638,8 @@ export class InteractiveRun extends TransactionRun {
     const keys = run.plan.keys.filter(({ read, operations }) => read || operations.length > 0);
     const commit: Commit = commits ? this.withId(keys, () => outcome.value) : { keys };
     try {
-      if (!(await this.commitRun(run, commit, commits ? run.jobs : []))) return false;
+      if (!(await this.commitRun(run, commit, new CommitJobs(commits ? run.jobs : []))))
+        return false;
     } catch (reason) {
       const hasDeferred = keys.some(({ operations }) => operations.length > 0);
       if (!hasDeferred || !isCommandFailure(reason)) throw withViolatingFunction(reason, keys);
@@ -658,13 +656,12 @@ export class InteractiveRun extends TransactionRun {
   private async commitRun(
     { queued, isDependent }: CallbackRun,
     commit: Commit,
-    planned: readonly PlannedJob[],
+    jobs: CommitJobs,
   ): Promise<boolean> {
     const { keys } = commit;
     if (keys.length === 0) return true;
     if (queued?.reservation !== undefined) {
       // A batch may not wait for a further key, and reserving a head would stop its workers.
-      const jobs = new CommitJobs(planned);
       jobs.divert();
       return this.reportTo(jobs, commit, () => this.commitInBatch(queued, commit));
     }
@@ -678,7 +675,7 @@ export class InteractiveRun extends TransactionRun {
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
     if (!isReadOnly || keys.some(({ read }) => !read?.exists)) {
       const history = new AttemptHistory(this.limit);
-      return this.commitWithJobs(commit, planned, history, () => this.wouldFollowBatch(keys));
+      return this.commitWithJobs(commit, jobs, history, () => this.wouldFollowBatch(keys));
     }
     for (;;) {
       const coordinator = this.ports.coordinator();
