@@ -328,7 +328,7 @@ const TRANSACTION_BUGS: readonly KnownBug[] = [
   {
     name: "a read-only transaction is not validated",
     inject: () => patch(Coordinator.prototype, "validate", () => async () => null),
-    violation: /an audit holds half of/,
+    violation: /an audit (holds half of|missed)/,
   },
   {
     name: "a shared attempt ignores what its transactions have read",

@@ -143,7 +143,8 @@ export class TransactionTasks {
     sleepMs = 200,
   ): Promise<unknown[]> {
     const { kv } = site;
-    if (options.id !== undefined || this.tasks.chance.chance(0.5)) {
+    // A repeat must have the same form as the first call with its ID.
+    if (options.id === undefined ? this.tasks.chance.chance(0.5) : /[02468]$/.test(options.id)) {
       const operation = kv.atomic();
       for (const [account, entry] of steps) {
         if (entry === undefined) operation.query(keyspaceOf(account), account, "all");

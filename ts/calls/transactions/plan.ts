@@ -10,11 +10,13 @@ import {
 import { decodeValue } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
 import { isUniqueViolation, RaftKVError } from "../../base/errors.ts";
+import type { IndexSet } from "../../base/indexes/definition.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Refusal } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import { nameIn } from "../../shard/module/call-name.ts";
+import type { ValuePerKey } from "../../shard/module/module.ts";
 import type {
   DraftReply,
   KeyPlan,
@@ -48,6 +50,10 @@ export interface PlannedKeyspace extends SiteKeyspace {
   readonly generatesCalls?: boolean | undefined;
   /** Recognizes a command that never changes its key. */
   readonly isCheck?: ((argument: unknown) => boolean) | undefined;
+  /** Set for a store, whose writes and reads the caller can understand. */
+  readonly puts?: Pick<ValuePerKey, "asPut" | "valueQuery"> | undefined;
+  /** Its declared indexes, according to the local directory. */
+  readonly indexes?: IndexSet | undefined;
   /** The caller's `output` schemas. */
   readonly outputs?: OutputChecks | undefined;
 }

@@ -29,11 +29,18 @@ interface ReservedBatch {
   readonly commit: BatchCommit;
   /** Resolves once no other callback is known to be using the key. */
   predecessors(key: PlannedKey): Promise<unknown> | undefined;
+  /** Whether any of its callbacks is known to read the key. */
+  isRead(key: PlannedKey): boolean;
 }
+
+/** The keys of a callback's earlier runs. */
+type CallbackKeys = Pick<QueuedCallback, "keys" | "readKeys">;
 
 /** One run of a transaction's callback, which waits for a batch and then takes part in it. */
 export class QueuedCallback implements Batched {
   readonly keys: readonly PlannedKey[];
+  /** Those of its keys that it reads. On the others, it need not wait for any callback. */
+  readonly readKeys: readonly PlannedKey[];
   readonly history: AttemptHistory;
   readonly batchMax: number = CALLBACKS_MAX;
   isWithdrawn = false;
@@ -42,8 +49,9 @@ export class QueuedCallback implements Batched {
   private readonly onAdmitted: () => void;
   private onLeft: (() => void) | undefined;
 
-  constructor(keys: readonly PlannedKey[], history: AttemptHistory, onAdmitted: () => void) {
+  constructor({ keys, readKeys }: CallbackKeys, history: AttemptHistory, onAdmitted: () => void) {
     this.keys = keys;
+    this.readKeys = readKeys;
     this.history = history;
     this.onAdmitted = onAdmitted;
   }
@@ -51,6 +59,11 @@ export class QueuedCallback implements Batched {
   /** `undefined` if the keys could not be reserved, or the callback has taken too long. */
   get reservation(): Reservation | undefined {
     return this.batch?.reservation;
+  }
+
+  /** Whether a callback of the batch may continue from the key's draft. */
+  needsDraft(key: PlannedKey): boolean {
+    return this.batch !== undefined && (key.read !== undefined || this.batch.isRead(key));
   }
 
   /** Lets a key start from the uncommitted changes of the batch's earlier callbacks. */
@@ -106,7 +119,7 @@ export class ReservedBatches {
   }
 
   /** Resolves when the callback may run. The caller must call `leave` afterwards. */
-  async enter(keys: readonly PlannedKey[], history: AttemptHistory): Promise<QueuedCallback> {
+  async enter(keys: CallbackKeys, history: AttemptHistory): Promise<QueuedCallback> {
     const { promise: admitted, resolve: onAdmitted } = Promise.withResolvers<void>();
     const callback = new QueuedCallback(keys, history, onAdmitted);
     if (history.isAlone) void this.run([callback], TimeLimit.shared([history.limit]));
@@ -157,16 +170,17 @@ export class ReservedBatches {
 async function runCallbacks(
   callbacks: readonly QueuedCallback[],
   plan: Plan,
-  batch: Omit<ReservedBatch, "predecessors">,
+  batch: Pick<ReservedBatch, "reservation" | "commit">,
 ): Promise<readonly QueuedCallback[]> {
   const rest = inServingOrder(callbacks);
   const running = new Set<QueuedCallback>();
   const locks = new CallbackLocks<QueuedCallback>();
   const users = new Map<PlannedKey | undefined, number>();
-  for (const key of rest.flatMap((callback) => callback.keys.map((it) => plan.find(it))))
+  for (const key of rest.flatMap((callback) => callback.readKeys.map((it) => plan.find(it))))
     users.set(key, (users.get(key) ?? 0) + 1);
+  const isRead = (key: PlannedKey) => users.has(plan.find(key));
   const admit = async (callback: QueuedCallback) => {
-    const keys = new Set(callback.keys.map((key) => plan.find(key) as PlannedKey));
+    const keys = new Set(callback.readKeys.map((key) => plan.find(key) as PlannedKey));
     const acquired = locks.acquire(callback, [...keys]);
     const predecessors = (used: PlannedKey) => {
       const key = plan.find(used);
@@ -177,7 +191,7 @@ async function runCallbacks(
       );
     };
     running.add(callback);
-    await callback.admit({ ...batch, predecessors });
+    await callback.admit({ ...batch, predecessors, isRead });
     running.delete(callback);
     locks.release(callback);
   };

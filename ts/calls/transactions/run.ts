@@ -16,6 +16,7 @@ import type { CallOrder, Ticket } from "./call-order.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { TransactionRecord } from "./ids.ts";
 import { CommitJobs, type PlannedJob, type PreparedJob } from "./jobs.ts";
+import { KnownSteps } from "./known-steps.ts";
 import {
   type Commit,
   Plan,
@@ -25,6 +26,7 @@ import {
   refusalError,
   withViolatingFunction,
 } from "./plan.ts";
+import type { ReplicaSteps } from "./replica-steps.ts";
 import type { QueuedCallback } from "./reserved-batches.ts";
 import { conflict, TimeLimit } from "./time-limit.ts";
 
@@ -62,6 +64,7 @@ export interface TransactionPorts {
   readonly endpoint: { readonly order: CallOrder };
   /** The current coordinator, which changes when a node leaves its cluster. */
   coordinator(): Coordinator;
+  replicaSteps(): ReplicaSteps;
   /** Enables transactions, or returns `undefined` if they are enabled. */
   enable(): Promise<void> | undefined;
   /** Opens the keyspace of idempotency keys. */
@@ -350,22 +353,38 @@ export class AtomicRun extends TransactionRun {
   }
 }
 
-/** One run of an interactive transaction's callback. */
+/** What the runs of a callback share. */
+interface RunContext {
+  readonly ports: TransactionPorts;
+  readonly limit: TimeLimit;
+  /** `CallOrder.next` when the transaction was called. */
+  readonly calledAt: number;
+  /** The keys of earlier runs. */
+  readonly known: Plan;
+  /** The keyspaces, by number, in which a command with a known result has failed after all. */
+  readonly unpredictable: Set<number>;
+  readonly isFirst: boolean;
+}
+
+/**
+ * One run of an interactive transaction's callback. A step is answered by the caller if its result
+ * is known, or else by this node's replica in a first run, or else by the key's leader.
+ */
 export class CallbackRun {
   readonly plan: Plan = new Plan();
   /** The jobs among the deferred commands, once those are planned. */
   readonly jobs: PlannedJob[] = [];
+  /** The keys that it has read, or tried to. */
+  readonly readKeys: Set<PlannedKey> = new Set();
+  /** Whether a follower's replica has answered a step, so that even a single read may be stale. */
+  hasUsedReplica = false;
   /** Whether a key has changed between two calls on it, or stayed locked. */
   isOutdated = false;
   /** Whether a key stayed locked before it was even read. */
   wasBlocked = false;
   readonly queued: QueuedCallback | undefined;
-  private readonly ports: TransactionPorts;
-  private readonly limit: TimeLimit;
-  /** The keys of earlier runs. */
-  private readonly known: Plan;
-  /** `CallOrder.next` when the transaction was called. */
-  private readonly calledAt: number;
+  private readonly context: RunContext;
+  private readonly knownSteps = new KnownSteps();
   /** The last call on each key. Calls on one key run in call order, even if not awaited. */
   private readonly tails = new Map<PlannedKey, Promise<unknown>>();
   private readonly unsettled = new Set<Promise<unknown>>();
@@ -376,18 +395,13 @@ export class CallbackRun {
   /** Fails the run even if the callback ignores it, so that no part of a large write commits. */
   private tooLarge: unknown;
 
-  constructor(
-    ports: TransactionPorts,
-    limit: TimeLimit,
-    known: Plan,
-    queued: QueuedCallback | undefined,
-    calledAt: number,
-  ) {
-    this.calledAt = calledAt;
-    this.ports = ports;
-    this.limit = limit;
-    this.known = known;
+  constructor(context: RunContext, queued: QueuedCallback | undefined) {
+    this.context = context;
     this.queued = queued;
+  }
+
+  get hasDeferred(): boolean {
+    return this.deferred.length > 0;
   }
 
   /** Whether it has seen the uncommitted changes of other transactions. */
@@ -443,7 +457,7 @@ export class CallbackRun {
   async planDeferred(): Promise<void> {
     for (const call of this.deferred) {
       const { keyspace, key, operation, job } = await call;
-      const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
+      const planned = this.plan.key(this.context.ports.coordinator().engine, keyspace, key);
       if (job !== undefined) this.jobs.push([job, planned]);
       if (planned.operations.push(operation) === 1) await this.inOrder(planned, () => undefined);
     }
@@ -452,12 +466,23 @@ export class CallbackRun {
 
   /** Runs the deferred commands without reading their keys. @throws `COMMAND_FAILED` */
   async tryDeferred(): Promise<void> {
-    for (const key of this.plan.keys.filter(({ operations }) => operations.length > 0)) {
+    for (const key of this.plan.keys) {
+      if (key.operations.length === this.knownSteps.pendingOn(key).length) continue;
       const copy = Object.assign(key.blank(), { read: key.read });
       await this.dryRun(copy, key.operations).catch((error: unknown) => {
         if (isCommandFailure(error)) throw error;
       });
     }
+  }
+
+  /**
+   * Whether the commit has failed on a command whose result the callback was told in advance. The
+   * next run then waits for that keyspace's commands, so that the error is thrown by its step.
+   */
+  noteMisprediction(): boolean {
+    const key = this.knownSteps.findRefused();
+    if (key !== undefined) this.context.unpredictable.add(key.route);
+    return key !== undefined;
   }
 
   private checkRunning(): void {
@@ -473,14 +498,22 @@ export class CallbackRun {
       this.deferred.push(call);
       return Promise.resolve(job.id);
     }
-    const planned = this.plan.key(this.ports.coordinator().engine, keyspace, key);
+    const planned = this.plan.key(this.context.ports.coordinator().engine, keyspace, key);
     const run = async () => {
       try {
-        if (planned.read === undefined && this.queued !== undefined)
-          await this.queued.inherit(planned);
+        // A loop of steps that need no message would starve the event loop, and with it the timeout.
+        await scheduler.yieldIfDue();
         this.plan.checkSize(operation[1].length);
+        const known = this.answerInAdvance(planned, operation);
+        if (known !== undefined) return known;
+        this.readKeys.add(planned);
+        if (planned.read === undefined && this.queued !== undefined) {
+          await this.queued.inherit(planned);
+          this.plan.checkSize(operation[1].length);
+        }
+        if (planned.operations.length > 0) await this.draftKnownSteps(planned);
         const before = planned.read;
-        const result = resultOf(await this.dryRun(planned, [operation]));
+        const result = resultOf(await this.evaluate(planned, [operation]));
         if (operation[0]) planned.recordCommand(operation);
         try {
           return parseResult(call, result, "not applied");
@@ -496,6 +529,35 @@ export class CallbackRun {
     return this.forCallback(this.inOrder(planned, run));
   }
 
+  /** Returns `undefined` if the step has to run. */
+  private answerInAdvance(key: PlannedKey, operation: Operation): unknown {
+    if (!operation[0]) return this.knownSteps.query(key, operation);
+    const mustRun = this.context.unpredictable.has(key.route) || this.queued?.needsDraft(key);
+    return mustRun ? undefined : this.knownSteps.command(key, operation);
+  }
+
+  /** Runs the key's known commands after all, because a step depends on what they leave. */
+  private async draftKnownSteps(key: PlannedKey): Promise<void> {
+    try {
+      await this.evaluate(key, this.knownSteps.pendingOn(key));
+    } catch (error) {
+      if (!isCommandFailure(error)) throw error;
+      this.context.unpredictable.add(key.route);
+      this.isOutdated = true;
+      throw conflict();
+    }
+    this.knownSteps.markDrafted(key);
+  }
+
+  /** Returns the first operation's result, as `dryRun` does. */
+  private async evaluate(key: PlannedKey, operations: readonly Operation[]): Promise<PackedAnswer> {
+    const { ports, isFirst } = this.context;
+    const step = isFirst ? ports.replicaSteps().run(key, operations) : undefined;
+    if (step === undefined) return this.dryRun(key, operations);
+    this.hasUsedReplica = true;
+    return step.answer;
+  }
+
   private forCallback(call: Promise<unknown>): Promise<unknown> {
     const result: Promise<unknown> = call.catch((error) => {
       // The callback need not handle this: it will run again, or the transaction fails with it.
@@ -508,7 +570,7 @@ export class CallbackRun {
   /** Runs work after the key's earlier calls, and the first after the node's earlier writes. */
   private inOrder(key: PlannedKey, work: () => unknown): Promise<unknown> {
     // An earlier run has waited for them. Those sent since may be queued behind the reservation.
-    const hasWaited = this.queued !== undefined && this.known.find(key) !== undefined;
+    const hasWaited = this.queued !== undefined && this.context.known.find(key) !== undefined;
     const previous = this.tails.get(key) ?? (hasWaited ? undefined : this.afterWrites(key));
     const result = Promise.resolve(previous).then(work);
     const settled = () => void this.unsettled.delete(result);
@@ -518,17 +580,21 @@ export class CallbackRun {
   }
 
   private afterWrites(key: PlannedKey): Promise<unknown> | undefined {
-    const { ports, limit } = this;
+    const { ports, limit, calledAt } = this.context;
     const afterCommands = () => ports.coordinator().afterCommands([key], limit);
     const named = { keyspace: key.keyspace.name, key: key.key };
-    const held = ports.endpoint.order.afterKey(named, this.calledAt);
+    const held = ports.endpoint.order.afterKey(named, calledAt);
     return held === undefined ? afterCommands() : limit.wait(held).then(afterCommands);
   }
 
   private async dryRun(key: PlannedKey, operations: readonly Operation[]): Promise<PackedAnswer> {
-    const { ports, limit, queued } = this;
-    const answer = await ports.coordinator().dryRun(key, operations, limit, queued?.reservation);
-    if (answer !== null) return answer;
+    const { ports, limit } = this.context;
+    const reservation = this.queued?.reservation;
+    const answer = await ports.coordinator().dryRun(key, operations, limit, reservation);
+    if (answer !== null) {
+      ports.replicaSteps().noteLeaderStep(key);
+      return answer;
+    }
     this.isOutdated = true;
     this.wasBlocked ||= key.read === undefined;
     throw conflict();
@@ -544,6 +610,9 @@ export class InteractiveRun extends TransactionRun {
   private readonly history = new AttemptHistory(this.limit);
   private readonly calledAt = this.ports.endpoint.order.next;
   private known = new Plan();
+  /** Those of the known keys that a run has read. */
+  private readonly readKeys = new Set<PlannedKey>();
+  private readonly unpredictable = new Set<number>();
   private losses = 0;
   private reserves = false;
   /** Whether deferred commands are tried before the commit, because one has failed there. */
@@ -563,12 +632,15 @@ export class InteractiveRun extends TransactionRun {
   }
 
   protected async execute(): Promise<unknown> {
-    for (;;) {
-      const earlier = this.idKey && (await this.findEarlier());
+    const { ports, limit, calledAt, unpredictable } = this;
+    for (let isFirst = true; ; isFirst = false) {
+      // Most ids are new, and the commit finds one that is not.
+      const earlier = isFirst ? undefined : this.idKey && (await this.findEarlier());
       if (earlier !== undefined) return earlier.result;
       const queued = this.reserves ? await this.joinBatch() : undefined;
-      const run = new CallbackRun(this.ports, this.limit, this.known, queued, this.calledAt);
-      const outcome = await this.limit.wait(this.settle(run)).catch((error: unknown) => {
+      const context = { ports, limit, calledAt, known: this.known, unpredictable, isFirst };
+      const run = new CallbackRun(context, queued);
+      const outcome = await limit.wait(this.settle(run)).catch((error: unknown) => {
         queued?.leave();
         run.end().catch(() => undefined);
         throw error;
@@ -592,15 +664,21 @@ export class InteractiveRun extends TransactionRun {
   private joinBatch(): Promise<QueuedCallback> {
     const { reservedBatches } = this.ports.coordinator();
     const { known, idKey } = this;
-    return reservedBatches.enter(idKey ? [...known.keys, idKey] : [...known.keys], this.history);
+    const keys = idKey ? [...known.keys, idKey] : [...known.keys];
+    return reservedBatches.enter({ keys, readKeys: [...this.readKeys] }, this.history);
   }
 
-  private recordLoss({ plan: { keys }, wasBlocked }: CallbackRun): void {
+  private recordLoss({ plan: { keys }, readKeys, wasBlocked }: CallbackRun): void {
     this.losses++;
     const added = keys.filter((key) => this.known.find(key) === undefined);
     const fits = this.known.keys.length + added.length <= TRANSACTION_KEYS_MAX;
-    if (!fits) this.known = new Plan();
+    if (!fits) {
+      this.known = new Plan();
+      this.readKeys.clear();
+    }
     for (const key of fits ? added : keys) this.known.add(key.blank());
+    for (const key of readKeys) this.readKeys.add(this.known.find(key) as PlannedKey);
+    this.ports.replicaSteps().noteLoss(readKeys);
     // In a crowd, another race would have as many losers.
     const isCrowded =
       wasBlocked || this.wasBatched || this.ports.coordinator().reservedBatches.isBusy(keys);
@@ -637,11 +715,16 @@ export class InteractiveRun extends TransactionRun {
     if (!commits) for (const key of run.plan.keys) key.discardChanges();
     const keys = run.plan.keys.filter(({ read, operations }) => read || operations.length > 0);
     const commit: Commit = commits ? this.withId(keys, () => outcome.value) : { keys };
+    this.ports.replicaSteps().noteCommit(keys);
     try {
       if (!(await this.commitRun(run, commit, new CommitJobs(commits ? run.jobs : []))))
         return false;
     } catch (reason) {
-      const hasDeferred = keys.some(({ operations }) => operations.length > 0);
+      // A leader may find the size before it finds a stale read, which may have caused it.
+      if (run.hasUsedReplica && hasCode(reason, "TRANSACTION_TOO_LARGE")) return false;
+      if (isCommandFailure(reason) && run.noteMisprediction()) return false;
+      // Whether an id is taken depends on no read.
+      const hasDeferred = commits && run.hasDeferred && this.idKey?.thrownBy === undefined;
       if (!hasDeferred || !isCommandFailure(reason)) throw withViolatingFunction(reason, keys);
       // Like an exception, the failure of a deferred command counts only if the reads were current.
       this.triesDeferred = true;
@@ -649,15 +732,17 @@ export class InteractiveRun extends TransactionRun {
       if (await this.conclude(run, { status: "rejected", reason })) throw reason;
       return false;
     }
-    if (commit.refused !== undefined) throw withViolatingFunction(errorOf(commit), keys);
-    return true;
+    if (commit.refused === undefined) return true;
+    if (run.noteMisprediction()) return false;
+    throw withViolatingFunction(errorOf(commit), keys);
   }
 
   private async commitRun(
-    { queued, isDependent }: CallbackRun,
+    run: CallbackRun,
     commit: Commit,
     jobs: CommitJobs,
   ): Promise<boolean> {
+    const { queued, isDependent, hasUsedReplica } = run;
     const { keys } = commit;
     if (keys.length === 0) return true;
     if (queued?.reservation !== undefined) {
@@ -669,11 +754,11 @@ export class InteractiveRun extends TransactionRun {
     const isReadOnly = keys.every(
       ({ read, operations }) => read?.isWrite === false && operations.length === 0,
     );
-    // A single key was consistent when it was last read, but a deferred command fails later.
+    // A single key was consistent when its leader last read it, but a deferred command fails later.
     const isSingle = keys.length === 1 && !keys[0]?.read?.isSliding && !this.triesDeferred;
-    if (isReadOnly && isSingle) return true;
+    if (isReadOnly && isSingle && !hasUsedReplica) return true;
     // A key that was created and deleted in between looks unchanged, so absence needs locks.
-    if (!isReadOnly || keys.some(({ read }) => !read?.exists)) {
+    if (!isReadOnly || (!isSingle && keys.some(({ read }) => !read?.exists))) {
       const history = new AttemptHistory(this.limit);
       return this.commitWithJobs(commit, jobs, history, () => this.wouldFollowBatch(keys));
     }

@@ -564,12 +564,23 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
 
   /** @internal Validates a call in a transaction of `endpoint`, and describes the keyspace. */
   planCall(endpoint: NodeOrClient, isCommand: boolean, arg: unknown): PlannedKeyspace {
-    const { name, number, checks, module, hasNamedCalls } = this.findFor(endpoint, "transaction");
+    const local = this.findFor(endpoint, "transaction");
+    const { name, number, checks, module, hasNamedCalls } = local;
     checks?.[isCommand ? "commands" : "queries"].check(arg);
     const settings = endpoint.gateway().keyspaces.directory?.keyspaces.get(name)?.settings;
     const rank = DURABILITY_RANK[settings?.durability ?? "fsync"];
-    const { generatesCalls, isCheck } = module ?? {};
-    return { name, number, rank, generatesCalls, isCheck, hasNamedCalls, outputs: checks?.outputs };
+    return {
+      name,
+      number,
+      rank,
+      generatesCalls: module?.generatesCalls,
+      isCheck: module?.isCheck,
+      hasNamedCalls,
+      // The name may now belong to another kind of keyspace.
+      puts: local.predatesRemoval || local.valueQuery === undefined ? undefined : module,
+      indexes: settings?.indexes,
+      outputs: checks?.outputs,
+    };
   }
 
   /** @internal Whether `planCall` can be used without `afterShardLookup`. */

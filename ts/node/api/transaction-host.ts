@@ -7,6 +7,7 @@ import {
   transactionIdsModule,
 } from "../../calls/transactions/ids.ts";
 import { IDS_RANK, type PlannedKeyspace } from "../../calls/transactions/plan.ts";
+import type { ReplicaSteps } from "../../calls/transactions/replica-steps.ts";
 import { readOpening } from "../../config/options/keyspace-options.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { hostedLabels } from "../keyspaces/open-handler.ts";
@@ -28,6 +29,10 @@ export class NodeTransactionHost implements TransactionHost {
 
   coordinator(): Coordinator {
     return this.endpoint.gateway().core.coordinator;
+  }
+
+  replicaSteps(): ReplicaSteps {
+    return this.endpoint.gateway().core.replicaSteps;
   }
 
   enable(): Promise<void> | undefined {

@@ -25,6 +25,7 @@ import { Reads } from "../../calls/read/reads.ts";
 import { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import { Spool } from "../../calls/rpc/spool.ts";
 import { Coordinator } from "../../calls/transactions/coordinator.ts";
+import { ReplicaSteps } from "../../calls/transactions/replica-steps.ts";
 import { TransactionRouter } from "../../calls/transactions/router.ts";
 import { CommandSender } from "../../calls/write/commands.ts";
 import { groupRoute, NO_KEY } from "../../calls/write/requests.ts";
@@ -151,6 +152,7 @@ export class Core implements NodeContext, HostListener {
   readonly features: ClusterFeatures;
   readonly transactionRouter: TransactionRouter;
   readonly coordinator: Coordinator;
+  readonly replicaSteps: ReplicaSteps;
   /** The modules that the application has bound. */
   readonly modules: Set<string>;
   /** This node's id. */
@@ -348,6 +350,7 @@ export class Core implements NodeContext, HostListener {
       raftGroupOf: (shard) => groupById(this.fleet, shard)?.sharedGroup ?? shard,
       keyspace: (name) => this.keyspaces?.directory?.keyspaces.get(name),
     });
+    this.replicaSteps = new ReplicaSteps(engine, host);
     this.coordinator = new Coordinator({
       engine,
       client,

@@ -19,6 +19,7 @@ import type { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { Expiry } from "../../shard/module/expiry.ts";
 import type { LeaderHook, ValuePerKey } from "../../shard/module/module.ts";
 import { findEntry, type KeyIndex } from "../../shard/protocol/entry.ts";
+import type { Binding } from "../../shard/protocol/hosted-shard.ts";
 import { KeyspaceFollowers } from "../../shard/read-cache/local-reads.ts";
 import type { Core } from "../core/core.ts";
 import { callChecks } from "../models/define-value.ts";
@@ -67,6 +68,7 @@ export class LocalKeyspace implements KeyspaceReplica {
   private localReads: boolean | undefined;
   /** Identifies how the bound code answers queries; `null` if only leaders may answer. */
   readVersion: string | null = null;
+  binding: Binding | null = null;
   /** Resolves when the read leases that were granted for earlier code have ended. */
   leasesEnded: Promise<void> | undefined;
   /**
@@ -260,12 +262,33 @@ export class LocalKeyspace implements KeyspaceReplica {
     this.hook = nextHook;
     this.isOutdated = false;
     this.readVersion = readVersionOf(this.code as BoundCode);
+    this.binding = bindingOf(this.code as BoundCode);
     const { name: keyspace, readVersion: version } = this;
     this.queries.leases?.bind(
       version === null ? null : { keyspace, module, expiry: nextExpiry, version },
     );
     return true;
   }
+}
+
+/** A module's `version` need not cover its commands, so the source text counts too. */
+function bindingOf({ module, hook, expiry }: BoundCode): Binding {
+  const observesQueries = hook?.onQueryAnswered !== undefined;
+  let version: string | undefined;
+  return {
+    observesCommands: hook?.onCommandCommitted !== undefined,
+    observesQueries,
+    // On demand, because describing schemas takes time.
+    get version() {
+      version ??= createHash("sha256")
+        .update(
+          [fingerprintOf(module), String(module.version), expiry !== null, observesQueries].join(),
+        )
+        .digest("base64")
+        .slice(0, 8);
+      return version;
+    },
+  };
 }
 
 /** Leaders grant read leases only to processes that compute the same string. */

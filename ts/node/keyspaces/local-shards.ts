@@ -78,6 +78,7 @@ export class LocalShards {
     });
     shard.localReads.version = keyspace.readVersion;
     shard.expiry = keyspace.expiry;
+    shard.binding = keyspace.binding;
     this.numbers.set(shard, number);
     keyspace.add(shard);
     this.configure(keyspace.name);
@@ -118,12 +119,13 @@ export class LocalShards {
   }
 
   /** Switches the local shards to the currently bound module. */
-  rebind({ name, module, expiry, readVersion }: LocalKeyspace): void {
+  rebind({ name, module, expiry, binding, readVersion }: LocalKeyspace): void {
     if (module === undefined) return;
     for (const { keyspace, shard, replica } of this.all()) {
       if (keyspace.name !== name || keyspace.isRemoved(shard.group)) continue;
       shard.replaceModule(module);
       shard.expiry = expiry;
+      shard.binding = binding;
       shard.localReads.version = readVersion;
       replica.allowReadLeases();
       this.observe(replica, shard);

@@ -46,7 +46,7 @@ import type { WorkMeter } from "../module/work-meter.ts";
 import type { CommandId } from "../protocol/command-id.ts";
 import type { KeyIndex, ShardEntry } from "../protocol/entry.ts";
 import type { EntryImage } from "../protocol/entry-codec.ts";
-import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
+import type { Binding, HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
 import { movedTo, outsideRefusal } from "../protocol/ownership.ts";
 import { keyLocked } from "../protocol/refusals.ts";
 import type {
@@ -60,6 +60,7 @@ import { importRefusal, planRestore } from "../protocol/restore.ts";
 import type { HashRange } from "../protocol/status.ts";
 import { KeyLookup } from "../read-cache/key-lookup.ts";
 import { KeyspaceFollowers, LocalReads } from "../read-cache/local-reads.ts";
+import { FollowerSteps } from "./follower-steps.ts";
 import { readGroupHold } from "./group-hold.ts";
 import { IndexBuilder } from "./index-builder.ts";
 import type { IndexCoverage } from "./index-coverage.ts";
@@ -147,6 +148,8 @@ export class NativeShard extends NativeMachine implements HostedShard {
     Math.min(this.now, (this.listedContext.endsAt ?? Infinity) - 1),
   );
   expiry: Expiry | null = null;
+  binding: Binding | null = null;
+  private steps: FollowerSteps | null = null;
   private currentObserver: ShardObserver | null = null;
   /** When the restore that holds the keyspace began, or `null`. */
   heldSince: number | null = null;
@@ -236,6 +239,12 @@ export class NativeShard extends NativeMachine implements HostedShard {
   /** The shard's part in transactions, which it serves only while this node leads. */
   get transactions(): ShardTransactions {
     return this.leadership.transactions;
+  }
+
+  /** Runs the steps of this node's transactions while another node leads. */
+  get followerSteps(): FollowerSteps {
+    this.steps ??= new FollowerSteps(this, this.engine, this.runner);
+    return this.steps;
   }
 
   /** Its part in unique indexes. */

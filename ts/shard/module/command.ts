@@ -126,6 +126,31 @@ export class CommandRunner {
     this.module = module;
   }
 
+  /** Runs later commands as another runner of the keyspace would. */
+  configureAs(other: CommandRunner): void {
+    this.module = other.module;
+    this.isNative = other.isNative;
+    this.checksWhole = other.checksWhole;
+    this.copies = other.copies;
+    this.isIsolated = other.isIsolated;
+    this.termChecks = other.termChecks;
+    this.converter = other.converter;
+  }
+
+  /** Reports each read of `context.now`. Other runners keep it a plain field, which is faster. */
+  watchClock(onRead: () => void): void {
+    let now = 0;
+    Object.defineProperty(this.context, "now", {
+      get: () => {
+        onRead();
+        return now;
+      },
+      set: (time: number) => {
+        now = time;
+      },
+    });
+  }
+
   /** Whether the last command set `context.unchanged`. */
   get isMarkedUnchanged(): boolean {
     return this.context.unchanged === true;

@@ -82,9 +82,10 @@ export type QueryOutcome<QueryRet> = readonly [ret: QueryRet, load: number];
 /**
  * A keyspace's module, which defines the commands and queries on the value of one key.
  *
- * Callbacks must be synchronous. Commands run on the leader of the key's shard. A command takes
- * effect at most once but may run several times, so it must have no side effects: put those in a
- * {@link LeaderHook}. For modules declared without this type, see {@link PlainModule}.
+ * Callbacks must be synchronous. Commands run on the leader of the key's shard, or on the member
+ * that calls them in a transaction's callback. A command takes effect at most once but may run
+ * several times, so it must have no side effects: put those in a {@link LeaderHook}. For modules
+ * declared without this type, see {@link PlainModule}.
  *
  * @example
  * ```ts

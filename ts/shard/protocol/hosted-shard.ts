@@ -19,6 +19,15 @@ export interface LookupKey {
   readonly encoded: Uint8Array;
 }
 
+/** The code that a node has bound to a keyspace, as far as a transaction's steps depend on it. */
+export interface Binding {
+  /** Equal on nodes whose commands and queries have the same outcomes. */
+  readonly version: string;
+  /** Whether the hook has `onCommandCommitted`, and `onQueryAnswered`. */
+  readonly observesCommands: boolean;
+  readonly observesQueries: boolean;
+}
+
 /** The part of `NativeShard` that the modules which it imports may use. */
 export interface HostedShard extends StateMachine, Shard {
   /** Decides whether this node may serve reads. `null` until the shard has a replica. */
@@ -37,6 +46,8 @@ export interface HostedShard extends StateMachine, Shard {
   readonly range: HashRange;
   /** The default TTL. */
   expiry: Expiry | null;
+  /** `null` for a shard that runs no keyspace's module. */
+  binding: Binding | null;
   /** Set only while this node leads the shard. */
   observer: ShardObserver | null;
   /** Finds an owned key. Returns `null` if that needs a disk read and `waits` is false. */

@@ -3,12 +3,7 @@ import { createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 import { comparableText, decodeValue, encodeValue } from "../../../base/codec/value.ts";
 import { TRANSACTION_BYTES_MAX } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
-import {
-  EncodedResult,
-  estimateResultBytes,
-  Refusal,
-  type Result,
-} from "../../../replica/machine/machine.ts";
+import { estimateResultBytes, Refusal, type Result } from "../../../replica/machine/machine.ts";
 import {
   isRefusal,
   isSameAnswer,
@@ -18,7 +13,7 @@ import {
 import type { CachedKey } from "../../cache/cached-key.ts";
 import type { CommandRunner } from "../../module/command.ts";
 import { describeThrown } from "../../module/describe.ts";
-import { type LoadCounter, queryContext, runQueryWithExpiry } from "../../module/query.ts";
+import { type LoadCounter, queryContext } from "../../module/query.ts";
 import type { HostedShard } from "../../protocol/hosted-shard.ts";
 import {
   type Culprit,
@@ -35,7 +30,13 @@ import type { TermChange } from "../../protocol/unique-terms.ts";
 import type { QueryExpiry } from "../expiry/expiry.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
 import type { KeyQueues } from "../write/key-queues.ts";
-import { type CommandEnvironment, type Draft, type Savepoint, StagedKey } from "./staged-key.ts";
+import {
+  type CommandEnvironment,
+  type Draft,
+  draftTag,
+  type Savepoint,
+  StagedKey,
+} from "./staged-key.ts";
 import { termChangeOf } from "./term-changes.ts";
 
 /** The length of the signature on a client's draft. */
@@ -269,7 +270,8 @@ export class Evaluator {
   private run(key: StagedKey, operation: Operation, given: CommandEnvironment): Result {
     const [isCommand, argument, isRestore] = operation;
     if (isRestore) return key.restore(argument);
-    if (!isCommand) return this.query(key, argument);
+    if (!isCommand)
+      return key.query(argument, this.context.shard, given.runner.module, this.queryContext);
     return this.idRefusal(key, argument) ?? key.command(argument, given, this.reload);
   }
 
@@ -294,39 +296,26 @@ export class Evaluator {
       queryExpiry.extendTtl(cached, shard.expiry, time.now);
   }
 
-  private query(key: StagedKey, encodedArgument: Uint8Array): Result {
-    const { shard, runner } = this.context;
-    const context = this.queryContext;
-    const argument = decodeValue(encodedArgument);
-    key.decode();
-    if (key.value === undefined) return shard.answerMissing();
-    const { keyspace } = shard;
-    // The hook sees only committed values.
-    const observer = key.isWrite ? null : shard.observer;
-    const { module } = runner;
-    const result = runQueryWithExpiry(keyspace, module, shard, key, argument, observer, context);
-    // Such a module's query may have modified the cached object.
-    if (result instanceof Refusal && module.copies === false) key.cached.invalidate();
-    const isObject = typeof result === "object" && result !== null && !(result instanceof Refusal);
-    return isObject ? new EncodedResult(encodeValue(result)) : (result as Result);
-  }
-
   private hookBacklogFailure(): TransactionReply | null {
     const { shard, queues } = this.context;
     const refusal = shard.observer?.effect === undefined ? null : queues.hookQueue.refusal;
     return refusal && { type: "failed", answer: packAnswer(refusal) };
   }
 
+  private get tag(): string {
+    return draftTag(this.context.shard.binding, this.context.unique.version, this.isObserved);
+  }
+
   private draftOf(key: StagedKey, isClient: boolean): DraftReply {
     const read = this.readOf(key, isClient);
     if (!key.isWrite) return read;
-    const draft = this.encodeDraft(key, key.toDraft(this.isObserved), isClient);
+    const draft = this.encodeDraft(key, key.toDraft(this.tag), isClient);
     return { draft, base: read.draft, exists: read.exists, isWrite: true };
   }
 
   /** The key as it was read, without any change. */
   private readOf(key: StagedKey, isClient: boolean): DraftReply {
-    const draft = this.encodeDraft(key, [key.version, 0, this.isObserved, []], isClient);
+    const draft = this.encodeDraft(key, [key.version, 0, this.tag, []], isClient);
     const isSliding = this.context.shard.expiry?.since === "use" && key.cached.ends !== 0;
     return { draft, exists: key.version !== 0, isWrite: false, ...(isSliding && { isSliding }) };
   }
@@ -336,14 +325,14 @@ export class Evaluator {
     return isClient ? Buffer.concat([content, this.sign(key, content)]) : content;
   }
 
-  /** Returns `null` if the key or its hook has changed, or another leader signed the draft. */
+  /** Returns `null` if the key or the tag has changed, or another leader signed the draft. */
   private readDraft(key: StagedKey, encoded: Uint8Array, isClient: boolean): Draft | null {
     const content = isClient ? encoded.subarray(0, -SIGNATURE_BYTES) : encoded;
     if (isClient && !timingSafeEqual(this.sign(key, content), encoded.subarray(-SIGNATURE_BYTES)))
       return null;
     const draft = decodeValue(content) as Draft;
-    const [version, , isObserved] = draft;
-    return version === key.version && isObserved === this.isObserved ? draft : null;
+    const [version, , tag] = draft;
+    return version === key.version && tag === this.tag ? draft : null;
   }
 
   /** Encoded keys are self-delimiting, so a signature fits only one key. */

@@ -4,7 +4,7 @@ import { Reader } from "../../../base/codec/reader.ts";
 import { decodeValue, encodeValue, isPrimitive } from "../../../base/codec/value.ts";
 import { CHUNKED_VALUE_BYTES_MIN } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
-import { EncodedResult, type Refusal, type Result } from "../../../replica/machine/machine.ts";
+import { EncodedResult, Refusal, type Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
 import { type ChunkedValue, chunksOf, inOrder } from "../../cache/chunked-value.ts";
 import type { Committed } from "../../cache/committed.ts";
@@ -20,7 +20,10 @@ import {
 import type { CommandRunner } from "../../module/command.ts";
 import { type Expiry, expiryAfterCommand } from "../../module/expiry.ts";
 import { withFunction } from "../../module/failed-function.ts";
+import type { CommandContext, ValuePerKey } from "../../module/module.ts";
+import { type LoadCounter, runQueryWithExpiry } from "../../module/query.ts";
 import { readEntry } from "../../protocol/entry-codec.ts";
+import type { Binding, HostedShard } from "../../protocol/hosted-shard.ts";
 import type { UniqueTerm } from "../../protocol/unique-terms.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
 import { unstorable } from "../write/executor.ts";
@@ -38,10 +41,18 @@ export type Step = readonly [
 export type Draft = readonly [
   version: number,
   load: number,
-  isObserved: boolean,
+  tag: string,
   steps: readonly Step[],
   passedTerms?: readonly UniqueTerm[],
 ];
+
+/**
+ * Identifies the code, indexes and hook that a draft was made with. A leader accepts only its own
+ * tag. One of 0.5.0 expects a boolean in its place, so it accepts no follower's draft.
+ */
+export function draftTag(binding: Binding | null, indexes: number, isObserved: boolean): string {
+  return `${binding?.version}${isObserved ? "+" : "-"}${indexes}`;
+}
 
 /** A key's terms in the unique indexes. */
 export interface StagedTerms {
@@ -153,11 +164,9 @@ export class StagedKey {
     return this.chunked !== null;
   }
 
-  toDraft(isObserved: boolean): Draft {
+  toDraft(tag: string): Draft {
     const { version, load, steps, terms } = this;
-    return terms
-      ? [version, load, isObserved, steps, [...terms.passed]]
-      : [version, load, isObserved, steps];
+    return terms ? [version, load, tag, steps, [...terms.passed]] : [version, load, tag, steps];
   }
 
   /** Continues from a draft of the same version. */
@@ -166,7 +175,7 @@ export class StagedKey {
     this.load = load;
     this.steps = [...steps];
     if (!this.readLastChange()) return;
-    // The draft may be the work of a leader with another release.
+    // A tag misses changes in the functions that `upgrade` calls.
     const { value, size, ends, alarms } = this;
     const converted = this.unique.converter?.convert(value) ?? value;
     if (converted === value) return;
@@ -189,8 +198,27 @@ export class StagedKey {
     return true;
   }
 
-  /** Makes `value` ready for a query. */
-  decode(): void {
+  /** Runs a query on the staged value. */
+  query(
+    encodedArgument: Uint8Array,
+    shard: HostedShard & LoadCounter,
+    module: ValuePerKey,
+    context: CommandContext,
+  ): Result {
+    const argument = decodeValue(encodedArgument);
+    this.decode();
+    if (this.value === undefined) return shard.answerMissing();
+    const { keyspace } = shard;
+    // The hook sees only committed values.
+    const observer = this.isWrite ? null : shard.observer;
+    const result = runQueryWithExpiry(keyspace, module, shard, this, argument, observer, context);
+    // Such a module's query may have modified the cached object.
+    if (result instanceof Refusal && module.copies === false) this.cached.invalidate();
+    const isEncoded = typeof result === "object" && result !== null && !(result instanceof Refusal);
+    return isEncoded ? new EncodedResult(encodeValue(result)) : (result as Result);
+  }
+
+  private decode(): void {
     if (this.encoded !== null) this.value = decodeValue(this.encoded);
     this.encoded = null;
   }
