@@ -8,7 +8,8 @@
  * "puts" (puts beside commands and transactions),
  * "transactions" (transactions as the only background task), "indexes" (races for the terms of a
  * unique index), "snapshots" (snapshot reads beside transactions),
- * "sharing" (shards enter and leave shared groups, whose members lack some modules) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
+ * "sharing" (shards enter and leave shared groups, whose members lack some modules, under
+ * transactions) or "backlog" (a busy queue and a hot key, whose load continues after the faults).
  */
 
 import { afterAll, expect, test } from "vitest";
@@ -76,7 +77,8 @@ test.each(isWanted("snapshots") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? cou
 test.each(isWanted("sharing") ? seeds.slice(0, process.env.RAFT_KV_SEEDS ? count : 2) : [])(
   "all invariants hold for seed %i, mode sharing",
   async (seed) => {
-    const { tasks } = await simulate(seed, { duration, tasks: ["sharing", "removals"] });
+    const { tasks } = await simulate(seed, { duration, tasks: ["sharing", "removals", "ledger"] });
+    expect(tasks.get("final snapshot: done")).toBe(1);
     expect(tasks.get("command (tenants): done")).toBeGreaterThan(0);
     if (process.env.RAFT_KV_SUMMARY !== undefined) console.log(`seed ${seed}, sharing`, tasks);
   },

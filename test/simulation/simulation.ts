@@ -33,6 +33,7 @@ import {
   slowCommands,
 } from "./patch.ts";
 import { changePolicies, FEW, policyIn } from "./policies.ts";
+import { PutEngine } from "./puts/engine.ts";
 import type { RunOptions, Summary } from "./summary.ts";
 import { BackgroundTasks } from "./tasks/all.ts";
 import { TRANSIENT_GROUP } from "./tasks/transient-group.ts";
@@ -138,7 +139,10 @@ class Simulation {
     this.copies = seed % 7 > 2;
     this.options = options;
     this.time = new VirtualTime(seed);
-    this.world = new World(this.time);
+    this.world = new World(
+      this.time,
+      options.tasks?.includes("ledger") && seed % 2 === 1 ? PutEngine : undefined,
+    );
     this.world.isSharing = options.tasks?.includes("sharing") || seed % 4 >= 2;
     this.progress = new ProgressChecker(this.time);
     this.world.chaos.keepsOrder = options.keepsOrder ?? true;

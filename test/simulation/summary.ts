@@ -18,6 +18,8 @@ export type TaskKind =
   | "indexes"
   | "snapshots"
   | "sharing"
+  /** Needs "sharing". */
+  | "ledger"
   | "backlog";
 
 export interface RunOptions {

@@ -70,18 +70,28 @@ export class LedgerChecker {
         const late = new Set([...this.transfers.keys()].slice(sent));
         for (const id of new Set([...view.values()].flatMap(idsOf))) {
           if (late.has(id)) throw new Error(`a snapshot has ${id}, which was sent after it began`);
-          this.checkCauses(id, view);
+          this.checkCauses("a snapshot", id, view);
         }
         checkScans(view, scans);
       };
     };
   }
 
-  private checkCauses(id: string, view: LedgerView): void {
+  /** Call before a backup. The returned function checks that it shows one moment of all accounts. */
+  beginBackup(): (view: LedgerView) => void {
+    const judge = this.beginRead("a backup");
+    return (view) => {
+      judge(view);
+      for (const id of new Set([...view.values()].flatMap(idsOf)))
+        this.checkCauses("a backup", id, view);
+    };
+  }
+
+  private checkCauses(what: string, id: string, view: LedgerView): void {
     for (const [account, causes] of this.transfers.get(id)?.causes ?? []) {
       const missed = causes[view.get(account)?.length ?? 0];
       if (missed !== undefined)
-        throw new Error(`a snapshot has ${id} without its cause ${missed} on ${account}`);
+        throw new Error(`${what} has ${id} without its cause ${missed} on ${account}`);
     }
   }
 

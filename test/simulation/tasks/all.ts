@@ -1,5 +1,6 @@
 /** Selects and runs the background tasks of a simulation. */
 import { isInMemory } from "../../../ts/base/durability.ts";
+import { TRANSACTION_IDS_KEYSPACE } from "../../../ts/calls/transactions/ids.ts";
 import type { Calls, Ids } from "../calls.ts";
 import { BackupChecker } from "../invariants/backup.ts";
 import type { ObservationChecker } from "../invariants/committed-reads.ts";
@@ -23,7 +24,7 @@ import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
 import { staleLeaderTask } from "./stale-leaders.ts";
 import { TENANTS, TenantTasks } from "./tenants.ts";
-import { TransactionTasks } from "./transactions.ts";
+import { LEDGER_KEYSPACES, TransactionTasks } from "./transactions.ts";
 import { guestsModule, TRANSIENT_GROUP, TransientGroup } from "./transient-group.ts";
 import { TRANSIENT_KEYSPACE, TransientKeyspace } from "./transient-keyspace.ts";
 import { UniqueIndexTasks } from "./unique-indexes.ts";
@@ -32,7 +33,7 @@ import { type Program, Workers } from "./workers.ts";
 /** Probability that a run includes each kind of task. */
 const CHOSEN = 0.5;
 /** The kinds that are expensive, and run only in modes of their own. */
-const OWN_MODES: readonly TaskKind[] = ["backlog", "indexes", "snapshots", "sharing"];
+const OWN_MODES: readonly TaskKind[] = ["backlog", "indexes", "snapshots", "sharing", "ledger"];
 /** How long the cluster may take to converge. */
 const CONVERGENCE_MS_MAX = 60_000;
 
@@ -93,9 +94,10 @@ export class BackgroundTasks {
     const parts = [LockTasks, QueueTasks, CacheTasks, PresenceTasks];
     this.parts = parts.map((Kind) => new Kind(world.time, tasks));
     const hasSnapshots = options.tasks?.includes("snapshots") === true;
+    const hasLedger = options.tasks?.includes("ledger") === true;
     // The nodes of a cut otherwise pin their shards less than one write apart.
     world.chaos.delaysCalls = hasSnapshots;
-    this.transactions = new TransactionTasks(world, tasks, hasSnapshots);
+    this.transactions = new TransactionTasks(world, tasks, hasSnapshots || hasLedger);
     this.backlog = new BacklogTasks(world.time, tasks);
     if (options.tasks?.includes("indexes")) this.indexes = new UniqueIndexTasks(world, tasks);
     if (options.tasks?.includes("sharing")) this.tenants = new TenantTasks(world, oracle, tasks);
@@ -117,6 +119,12 @@ export class BackgroundTasks {
       indexes: this.indexes?.all() ?? [],
       snapshots: this.transactions.withSnapshots(),
       sharing: this.tenants?.all(run.restart) ?? [],
+      ledger: hasLedger
+        ? [
+            ...this.transactions.acrossGroups(),
+            ...this.tenants!.reshaping([...LEDGER_KEYSPACES, TRANSACTION_IDS_KEYSPACE]),
+          ]
+        : [],
     };
     // Pauses slow down every other task.
     const drawn = (Object.keys(kinds) as TaskKind[]).filter((kind) =>
@@ -153,7 +161,7 @@ export class BackgroundTasks {
   }
 
   private get hasTransactions(): boolean {
-    return this.kinds.includes("transactions") || this.kinds.includes("snapshots");
+    return this.kinds.some((kind) => ["transactions", "snapshots", "ledger"].includes(kind));
   }
 
   /** Whether the main keyspace needs an ordered index. */

@@ -69,6 +69,23 @@ export class TenantTasks {
     ];
   }
 
+  /** Splits, merges and moves the shards of other keyspaces, once these exist. */
+  reshaping(keyspaces: readonly string[]): Task[] {
+    const codes = ["NO_SUCH_SHARD", "SPLIT_IMPOSSIBLE", "MERGE_IMPOSSIBLE"];
+    const task = (name: string, work: (site: TaskProcess, keyspace: string) => Promise<void>) => ({
+      ...{ name: `${name} (ledger)`, pause: 2_000, codes },
+      work: async (site: TaskProcess) => {
+        const keyspace = this.tasks.chance.pick(keyspaces)!;
+        if (this.oracle.directory?.keyspaces.get(keyspace)?.shards.length)
+          await work(site, keyspace);
+      },
+    });
+    return [
+      task("move", (site, keyspace) => this.move(site, keyspace)),
+      task("split or merge", (site, keyspace) => this.reshard(site, keyspace)),
+    ];
+  }
+
   /** Checks that one process with its module is enough for a keyspace, and then the final values. */
   async finish(): Promise<void> {
     const values = new Map<string, Ids>();
@@ -141,15 +158,17 @@ export class TenantTasks {
     }
   }
 
-  private async move({ lifecycle }: TaskProcess): Promise<void> {
-    const { name: shard, group } = this.someShard();
+  private async move({ lifecycle }: TaskProcess, keyspace?: string): Promise<void> {
+    const { name: shard, group } = this.someShard(keyspace);
     const sharing = this.tasks.chance.pick<Sharing>([{}, {}, { apart: true }])!;
     const ports = lifecycle.adminPorts();
     await ports.directoryCommand({ type: "move", shard, group, sharing, ...ports.ownership() });
   }
 
-  private async reshard({ fleet }: TaskProcess): Promise<void> {
-    await fleet.admin[this.tasks.chance.pick(["split", "merge"] as const)!](this.someShard().name);
+  private async reshard({ fleet }: TaskProcess, keyspace?: string): Promise<void> {
+    await fleet.admin[this.tasks.chance.pick(["split", "merge"] as const)!](
+      this.someShard(keyspace).name,
+    );
   }
 
   private async transfer({ fleet }: TaskProcess): Promise<void> {

@@ -13,6 +13,7 @@ import { policyIn } from "../policies.ts";
 import type { Owner } from "../virtual-time.ts";
 import type { World } from "../world.ts";
 import { readBackups } from "./backups.ts";
+import { CARTS, COUPONS, Coupons } from "./coupons.ts";
 import type { Task, TaskProcess, TaskRunner } from "./runner.ts";
 import type { Program } from "./workers.ts";
 
@@ -20,6 +21,8 @@ type Entries = readonly LedgerEntry[];
 
 /** The first keyspace splits and merges. */
 const KEYSPACES = ["ledger", "vault"] as const;
+/** The keyspaces of `acrossGroups`. */
+export const LEDGER_KEYSPACES: readonly string[] = [...KEYSPACES, COUPONS, CARTS];
 const POLICY = { minShards: 2, maxShards: 4, maxKeysPerShard: 1_000 };
 const ACCOUNTS = Array.from({ length: 8 }, (_, at) => `account-${at}`);
 const TIMEOUTS_MS: readonly number[] = [100, 1_000, 10_000, 10_000];
@@ -35,7 +38,21 @@ const ledgerModule: ValuePerKey<Entries, string, LedgerEntry | null, Entries, "a
   query: (entries) => [entries, 1],
 };
 
-const keyspaceOf = (account: string) => KEYSPACES[ACCOUNTS.indexOf(account) % 4 === 0 ? 1 : 0];
+function keyspaceOf(account: string): string {
+  const at = ACCOUNTS.indexOf(account);
+  return at === -1 ? COUPONS : KEYSPACES[at % 4 === 0 ? 1 : 0];
+}
+
+/** The query that returns an account's entries. */
+const queryOf = (keyspace: string) => (keyspace === COUPONS ? "get" : "all");
+
+function queryAll(
+  reader: { query(keyspace: string, key: string, query: string): Promise<unknown> },
+  accounts: readonly string[],
+) {
+  const query = (it: string) => reader.query(keyspaceOf(it), it, queryOf(keyspaceOf(it)));
+  return Promise.all(accounts.map(query));
+}
 
 function viewOf(accounts: Iterable<string>, results: readonly unknown[]): LedgerView {
   return new Map([...accounts].map((account, at) => [account, (results[at] ?? []) as Entries]));
@@ -56,6 +73,7 @@ export class TransactionTasks {
   private readonly unsettled: Transfer[] = [];
 
   private readonly isOrdered: boolean;
+  private coupons: Coupons | undefined;
 
   /** Snapshots can list and count only ordered keyspaces. */
   constructor(world: World, tasks: TaskRunner, isOrdered: boolean) {
@@ -64,8 +82,9 @@ export class TransactionTasks {
     this.tasks = tasks;
   }
 
-  async bind({ kv }: Program): Promise<void> {
-    for (const name of KEYSPACES) await kv.bindKeyspace(name, ledgerModule);
+  async bind(program: Program): Promise<void> {
+    for (const name of KEYSPACES) await program.kv.bindKeyspace(name, ledgerModule);
+    await this.coupons?.bind(program);
   }
 
   all(): Task[] {
@@ -99,6 +118,30 @@ export class TransactionTasks {
     ];
   }
 
+  /**
+   * Every kind of transaction and reader, and puts and TTLs in two stores. The keyspaces begin in one
+   * group, and the caller splits and moves their shards, so both ways to commit run on the same keys.
+   */
+  acrossGroups(): Task[] {
+    const coupons = new Coupons(this.tasks, this.ledger);
+    this.coupons = coupons;
+    const transfer = this.task("transfer", 200, (site) => this.transfer(site));
+    const redeem = this.task("coupon", 300, (site) => this.redeem(site, coupons));
+    return [
+      ...[transfer, transfer, redeem, redeem],
+      this.task("coupon by put", 400, (site) => coupons.put(site)),
+      this.task("cart", 400, (site) => coupons.keepCart(site)),
+      this.task("chain", 300, (site) => this.chain(site)),
+      this.task("burst", 2_000, (site) => this.burst(site)),
+      this.task("repeated transfer", 500, (site) => this.repeat(site)),
+      { ...this.task("declined", 800, (site) => this.decline(site)), codes: ["COMMAND_FAILED"] },
+      this.task("audit", 300, (site) => this.read(site, this.someAccounts(ACCOUNTS.length))),
+      this.task("plain read", 60, (site) => this.read(site, this.someAccounts(1))),
+      this.task("snapshot", 300, (site) => this.snapshot(site)),
+      this.task("ledger backup", 500, (site) => this.backUp(site)),
+    ];
+  }
+
   /** Checks that recovery leaves nothing behind, and then the final values. */
   async finish(): Promise<void> {
     const { time, running } = this.world;
@@ -108,12 +151,22 @@ export class TransactionTasks {
       );
     await time.until("release of all locks and commit records", isClean, RECOVERY_MS_MAX);
     const readAll = async ({ kv }: TaskProcess) => {
-      const values = ACCOUNTS.map((account) => kv.query(keyspaceOf(account), account, "all"));
-      this.ledger.check(viewOf(ACCOUNTS, await Promise.all(values)));
+      const { accounts } = this;
+      this.ledger.check(viewOf(accounts, await queryAll(kv, accounts)));
     };
     await this.tasks.succeed(this.task("final read", 0, readAll));
     if (!this.isOrdered) return;
     await this.tasks.succeed(this.task("final snapshot", 0, (site) => this.snapshot(site)));
+  }
+
+  /** All accounts so far. */
+  private get accounts(): string[] {
+    return [...ACCOUNTS, ...(this.coupons?.names ?? [])];
+  }
+
+  /** The keyspaces with accounts. */
+  private get keyspaces(): readonly string[] {
+    return this.coupons === undefined ? KEYSPACES : [...KEYSPACES, COUPONS];
   }
 
   private task(name: string, pause: number, run: Task["work"]): Task {
@@ -123,6 +176,7 @@ export class TransactionTasks {
           await site.kv.openKeyspace(name, ledgerModule, null, policyIn(this.world, POLICY), {
             ordered: this.isOrdered,
           });
+        await this.coupons?.open(site);
         this.opened.add(site.owner);
       }
       await run(site);
@@ -175,10 +229,11 @@ export class TransactionTasks {
     return { timeout: this.tasks.chance.pick(TIMEOUTS_MS)! };
   }
 
-  private newTransfer(): Transfer {
+  private newTransfer(coupon?: string): Transfer {
     const accounts = this.someAccounts(this.tasks.chance.pick([1, 2, 2, 3])!);
     const amountAt = (at: number) => (at === 0 ? 1 - accounts.length : 1);
-    return this.ledger.begin(new Map(accounts.map((account, at) => [account, amountAt(at)])));
+    const amounts = new Map(accounts.map((account, at) => [account, amountAt(at)]));
+    return this.ledger.begin(coupon === undefined ? amounts : amounts.set(coupon, 0));
   }
 
   /** A transfer on one account is a plain command. Others may also read a further account. */
@@ -203,6 +258,23 @@ export class TransactionTasks {
       this.ledger.committed(transfer, viewOf(accounts, results));
     } catch (error) {
       if (!hasId && error instanceof RaftKVError && error.outcome === "not applied")
+        transfer.outcome = "not applied";
+      throw error;
+    }
+  }
+
+  private async redeem(site: TaskProcess, coupons: Coupons): Promise<void> {
+    const coupon = coupons.newest;
+    const transfer = this.newTransfer(coupon);
+    const { id, amounts } = transfer;
+    const steps = [...amounts]
+      .filter(([account]) => account !== coupon)
+      .map(([account, amount]) => [keyspaceOf(account), account, [id, amount]] as const);
+    const options = { ...this.options(), ...(this.tasks.chance.chance(0.5) && { id }) };
+    try {
+      await coupons.redeem(site, transfer, coupon, steps, options);
+    } catch (error) {
+      if (error instanceof RaftKVError && error.outcome === "not applied")
         transfer.outcome = "not applied";
       throw error;
     }
@@ -255,17 +327,20 @@ export class TransactionTasks {
   /** Reads all accounts by key, and again after a while by every kind of scan. */
   private async snapshot(site: TaskProcess): Promise<void> {
     const beginRun = this.ledger.beginSnapshot();
+    const readCart = this.coupons?.beginSnapshot();
     const read = async (view: Snapshot) => {
-      const judge = beginRun();
-      const queries = ACCOUNTS.map((account) => view.query(keyspaceOf(account), account, "all"));
-      const found = viewOf(ACCOUNTS, await Promise.all(queries));
+      const [judge, { accounts }] = [beginRun(), this];
+      const found = viewOf(accounts, await queryAll(view, accounts));
+      const judgeCart = await readCart?.(view);
       await this.tasks.maybeSleep(site, 2_000);
-      const scans = await Promise.all(KEYSPACES.map((name) => scan(view, name)));
-      return { judge, found, scans };
+      const scans = await Promise.all(this.keyspaces.map((name) => scan(view, name)));
+      return { judge, judgeCart, found, scans };
     };
     // Only the last run counts: one that lost a view is void.
-    const { judge, found, scans } = await site.kv.snapshot(KEYSPACES, read);
+    const keyspaces = this.coupons === undefined ? KEYSPACES : LEDGER_KEYSPACES;
+    const { judge, judgeCart, found, scans } = await site.kv.snapshot(keyspaces, read);
     judge(found, scans);
+    judgeCart?.();
   }
 
   /** The second snapshot must have a write that finished while the first was being taken. */
@@ -275,17 +350,18 @@ export class TransactionTasks {
   }
 
   private async backUp(site: TaskProcess): Promise<void> {
-    const judge = this.ledger.beginRead("a backup");
+    const judge = this.ledger.beginBackup();
     const backups = await readBackups(
       this.tasks,
       site,
-      KEYSPACES.map((name) => ({ name })),
+      this.keyspaces.map((name) => ({ name })),
     );
     const entries = new Map(backups.flatMap((backup) => [...backup.entries]));
+    const { accounts } = this;
     judge(
       viewOf(
-        ACCOUNTS,
-        ACCOUNTS.map((account) => entries.get(account)?.value),
+        accounts,
+        accounts.map((account) => entries.get(account)?.value),
       ),
     );
   }
@@ -305,7 +381,7 @@ async function settleAll(calls: readonly Promise<void>[]): Promise<void> {
 
 async function scan(view: Snapshot, name: string): Promise<LedgerScan> {
   const keyspace = view.keyspace(name);
-  const entries = await Array.fromAsync(keyspace.entries({ query: "all" }));
+  const entries = await Array.fromAsync(keyspace.entries({ query: queryOf(name) }));
   return {
     entries: viewOf(
       entries.map(({ key }) => key as string),
