@@ -1,7 +1,7 @@
 /** A transaction's job goes to the head of its queue if it can, and otherwise through the inbox. */
 import { expect, it, vi } from "vitest";
 import { Coordinator } from "../../../ts/calls/transactions/coordinator.ts";
-import { openStore } from "../../../ts/index.ts";
+import { openStore, type ValuePerKey } from "../../../ts/index.ts";
 import { type JobOptions, openQueue, type QueueOptions } from "../../../ts/parts/index.ts";
 import { Inbox } from "../../../ts/parts/queue/archive/inbox.ts";
 import { TransactionJobs } from "../../../ts/parts/queue/transaction-jobs.ts";
@@ -11,6 +11,15 @@ import { eventually } from "../node/support/waiting.ts";
 import { listAll, newGate, settle } from "./idle-queue.ts";
 
 const LARGE = "x".repeat(600_000);
+
+/** A value with a large Map, whose command throws if it is told to. */
+const REFUSING: ValuePerKey<Map<number, string>, string, boolean, null, null, null> = {
+  command(map = new Map(range(0, 100).map((at) => [at, "x".repeat(100)])), _size, _key, throws) {
+    if (throws) throw new Error("refused");
+    return [null, 1, map, 1];
+  },
+  query: () => [null, 1],
+};
 
 async function start(options: QueueOptions = {}) {
   const { kv } = await openNode();
@@ -102,6 +111,25 @@ it.each(FORMS)("commits once and in order although the head is full: %s", async 
   expect(await shop.orders.get("n")).toBe(12);
 });
 
+it("keeps the other jobs of a batch whose transactions fail after their command on the head", async () => {
+  using shop = await start();
+  const { kv, queue } = shop;
+  await queue.addMany(range(0, 100).map(() => ({ data: "x".repeat(100), delay: 60_000 })));
+  // Large Maps are evaluated last, in lock order.
+  const later = await kv.openKeyspace("later", REFUSING, null);
+  await later.command("map", false);
+  const commit = (at: number) =>
+    kv
+      .atomic()
+      .command(...queue.addCommand(at))
+      .command(later, "map", at % 15 === 14)
+      .commit({ id: `order ${at % 50}` });
+  await Promise.allSettled(range(0, 60).map(commit));
+  const accepted = range(0, 50).filter((at) => at % 15 !== 14);
+  expect((await shop.waiting()).map(({ data }) => data)).toEqual(accepted);
+  expect(new Set(shop.routes())).toEqual(new Set(["head"]));
+});
+
 it("archives jobs before the head is full, without any worker", async () => {
   using shop = await start();
   const [keyspace] = shop.queue.addCommand(0);
@@ -131,6 +159,24 @@ it("keeps the order of a node's jobs, and returns to the head under steady load"
   const jobs = (await shop.waiting()).map(({ data }) => data as [number, number]);
   for (const caller of range(0, 8))
     expect(jobs.filter(([it]) => it === caller).map(([, at]) => at)).toEqual(range(0, 50));
+});
+
+it("repeats the earlier jobs of a batch when the head refuses one", async () => {
+  using shop = await start();
+  using _ = vi
+    .spyOn(TransactionJobs.prototype as never as { addedToHead(): void }, "addedToHead")
+    .mockReturnValue();
+  const { kv, queue } = shop;
+  for (const _ of range(0, 6)) await shop.forms.atomic(LARGE, { delay: 60_000 });
+  await shop.forms.atomic(LARGE.slice(300_000), { delay: 60_000 });
+  const commit = (at: number) =>
+    kv
+      .atomic()
+      .command(...queue.addCommand([at, "x".repeat(at === 10 ? 400_000 : 10)]))
+      .commit();
+  const ids = (await Promise.all(range(0, 15).map(commit))).flat();
+  expect(shop.routes()).toContain("inbox");
+  expect((await shop.waiting()).map(({ id }) => id).sort()).toEqual(ids.sort());
 });
 
 it("drops a prepared job that is committed again, even if the first is archived", async () => {

@@ -107,8 +107,7 @@ function touchedIn(
   return entries;
 }
 
-/** Sorts chunks by number. */
-export function inOrder(chunks: ReadonlyMap<number, Uint8Array | null>): ValueChunk[] {
+function inOrder(chunks: ReadonlyMap<number, Uint8Array | null>): ValueChunk[] {
   return [...chunks].sort(([a], [b]) => a - b);
 }
 

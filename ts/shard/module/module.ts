@@ -152,6 +152,11 @@ export interface ValuePerKey<
   readonly generatesCalls?: boolean | undefined;
   /** @internal Throws if an import must not store a value. */
   checkImported?(value: Value): void;
+  /**
+   * @internal Recognizes a command that has the same outcome whenever it runs on the same value. It
+   * changes that in place, keeps it storable, and ignores its size, TTL, alarms and indexes.
+   */
+  readonly isReplayable?: ((argument: unknown) => boolean) | undefined;
   /** @internal Recognizes a command that never changes its key. */
   readonly isCheck?: ((argument: unknown) => boolean) | undefined;
   /**

@@ -6,7 +6,7 @@ import { CHUNKED_VALUE_BYTES_MIN } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
 import { EncodedResult, Refusal, type Result } from "../../../replica/machine/machine.ts";
 import type { CachedKey } from "../../cache/cached-key.ts";
-import { type ChunkedValue, chunksOf, inOrder } from "../../cache/chunked-value.ts";
+import { type ChunkedValue, chunksOf } from "../../cache/chunked-value.ts";
 import type { Committed } from "../../cache/committed.ts";
 import { NOBODY } from "../../commands/senders.ts";
 import { CHAINED_BASE, type Change, type Content, type EntryWriter } from "../../format/entry.ts";
@@ -84,6 +84,17 @@ export interface Savepoint {
   readonly ends: number;
   readonly chunked: ChunkedValue | null;
   readonly terms: readonly UniqueTerm[] | undefined;
+  /** Likewise for the first `runLength`. */
+  readonly run: CommandRun | null;
+  readonly runLength: number;
+}
+
+/** Commands on a large Map that are captured as one step. They can be undone only together. */
+interface CommandRun {
+  readonly encodedArguments: Uint8Array[];
+  readonly environment: CommandEnvironment;
+  /** The approximate size of the step. */
+  bytes: number;
 }
 
 /** Loads a key's committed value into the cache. */
@@ -108,6 +119,8 @@ export class StagedKey {
   /** The queries' copy of a large Map, which the cache drops together with the value. */
   private readonly former: Committed | null;
   private steps: Step[] = [];
+  /** The commands after the last step. */
+  private run: CommandRun | null = null;
   /** Whether `value` is still the cache's object, which commands must not modify. */
   private isShared = true;
   /** The encoded value, if `value` must be decoded from it before its next use. */
@@ -141,13 +154,14 @@ export class StagedKey {
   }
 
   get isWrite(): boolean {
-    return this.steps.length > 0;
+    return this.steps.length > 0 || this.run !== null;
   }
 
   /** The approximate size in the log. */
   get bytes(): number {
     const keyBytes = this.cached.encoded.length + STEP_OVERHEAD_BYTES;
-    return this.steps.reduce((sum, step) => sum + keyBytes + bytesOf(step), 0) || keyBytes;
+    const runBytes = this.run?.bytes ?? 0;
+    return this.steps.reduce((sum, step) => sum + keyBytes + bytesOf(step), runBytes) || keyBytes;
   }
 
   /** The earliest expiry or alarm time after the commit, or 0. */
@@ -227,6 +241,8 @@ export class StagedKey {
   command(encodedArgument: Uint8Array, environment: CommandEnvironment, reload: Reload): Result {
     const { runner, time, expiry, isObserved, isFinal } = environment;
     const argument = decodeValue(encodedArgument);
+    const isReplayable = runner.module.isReplayable?.(argument) === true;
+    if (!isReplayable) this.captureRun();
     this.takeValue(isFinal);
     this.value = thawed(this.value);
     const { value, chunked } = this;
@@ -242,6 +258,15 @@ export class StagedKey {
     time.nextCommand();
     if (refusal !== null) return refusal;
     this.load += runner.load;
+    if (isReplayable && !isObserved && chunked?.isCapturedAtOnce === false && next === value) {
+      this.run ??= { encodedArguments: [], environment, bytes: 0 };
+      this.run.encodedArguments.push(encodedArgument);
+      this.run.bytes += 2 * encodedArgument.length;
+      this.size = runner.nextSize;
+      return result;
+    }
+    // The next step includes them.
+    this.run = null;
     try {
       const isHinted = runner.isMarkedUnchanged && chunked === null && next === value;
       const isUnchanged = isHinted && (!runner.isIsolated || this.isIntact(reload));
@@ -255,12 +280,22 @@ export class StagedKey {
     }
   }
 
+  /** Ends the run with a step. Capturing after each command would cost more than the commands. */
+  private captureRun(): void {
+    if (this.run === null) return;
+    this.run = null;
+    const { value, size, ends, alarms } = this;
+    const [change, content] = this.advance(value, { nextSize: size, ends, alarms }, false);
+    this.stageTerms(value);
+    this.add([change, content, size, encodeExpiryField(ends, alarms), null]);
+  }
+
   /** Replaces the key with a backup entry. Neither the module nor the hook is called. */
   restore(entry: Uint8Array): undefined {
     const { value: saved, size, ends, alarms } = readEntry(new Reader(entry));
     const value = this.unique.converter?.convert(saved) ?? saved;
     this.cached.invalidate();
-    this.chunked = this.encoded = null;
+    this.chunked = this.encoded = this.run = null;
     // No value equals this one, so the entry is always written.
     this.value = undefined;
     const [change, content] = this.advance(value, { nextSize: size, ends, alarms }, false);
@@ -276,9 +311,10 @@ export class StagedKey {
 
   /** Only the latest savepoint can be rolled back to. */
   savepoint(): Savepoint {
-    const { steps, load, size, ends, chunked } = this;
+    const { steps, load, size, ends, chunked, run } = this;
     chunked?.savepoint();
-    return { steps, stepCount: steps.length, load, size, ends, chunked, terms: this.terms?.staged };
+    const counts = { stepCount: steps.length, runLength: run?.encodedArguments.length ?? 0 };
+    return { steps, run, ...counts, load, size, ends, chunked, terms: this.terms?.staged };
   }
 
   /** Undoes all operations since a savepoint, including what a failed one did to the value. */
@@ -288,10 +324,11 @@ export class StagedKey {
     if (this.terms !== null) this.terms.staged = savepoint.terms ?? [];
     steps.length = stepCount;
     this.steps = steps;
-    this.encoded = null;
+    this.encoded = this.run = null;
     if (chunked !== null && !this.isShared) {
       // A value with alarms is never chunked.
       [this.value, this.chunked, this.alarms] = [chunked.rollBack(), chunked, null];
+      this.replay(savepoint, reload);
     } else if (!this.readLastChange()) {
       const committed = reload(this.cached);
       this.value = committed.value;
@@ -301,30 +338,25 @@ export class StagedKey {
     }
   }
 
+  /** Repeats the savepoint's run, which a rollback has undone. Its step is final, so this happens once. */
+  private replay({ run, runLength, load }: Savepoint, reload: Reload): void {
+    if (run === null) return;
+    for (const argument of run.encodedArguments.slice(0, runLength))
+      this.command(argument, run.environment, reload);
+    this.captureRun();
+    this.load = load;
+  }
+
   /** Releases the value after the last operation. */
   finish(): void {
+    this.captureRun();
     if (this.terms !== null && this.isWrite) {
       this.decode();
       this.terms.staged = this.unique.termsOf(this.value);
     }
     if (this.isShared) this.chunked?.releaseSavepoints();
     if (!this.isWrite) this.discard();
-    else if (this.steps.length > 1) this.mergePatches();
     this.value = undefined;
-  }
-
-  /** Logs only the last content of each chunk, unless a hook needs the commands apart. */
-  private mergePatches(): void {
-    const chunks = new Map<number, Uint8Array | null>();
-    for (const [change, content, , , event] of this.steps) {
-      if (change !== "part" || event !== null || content === null || content instanceof Uint8Array)
-        return;
-      for (const [number, chunk] of content.chunks) chunks.set(number, chunk);
-    }
-    const [, , size, expiryField] = this.steps.at(-1) as Step;
-    this.steps = [
-      ["part", { replacesAll: false, chunks: inOrder(chunks) }, size, expiryField, null],
-    ];
   }
 
   /** Returns a large Map to the cache without the changes, which must never have been proposed. */
