@@ -7,7 +7,7 @@ import { Inbox } from "../../../ts/parts/queue/archive/inbox.ts";
 import { TransactionJobs } from "../../../ts/parts/queue/transaction-jobs.ts";
 import { range } from "../node/listing/support.ts";
 import { openNode } from "../node/support/nodes.ts";
-import { eventually } from "../node/support/waiting.ts";
+import { eventually, sleep } from "../node/support/waiting.ts";
 import { listAll, newGate, settle } from "./idle-queue.ts";
 
 const LARGE = "x".repeat(600_000);
@@ -204,6 +204,15 @@ it("goes to the inbox once a failed attempt finds the keys in different groups",
   const id = await shop.forms.atomic(1);
   expect(shop.routes()).toEqual(["head", "inbox"]);
   expect(await shop.waiting()).toMatchObject([{ id }]);
+});
+
+it("goes to the inbox after an attempt has waited long for a key, but not after a short wait", async () => {
+  using shop = await start();
+  using attempts = vi.spyOn(Coordinator.prototype, "attempt").mockResolvedValueOnce("locked");
+  await shop.forms.atomic(1);
+  attempts.mockImplementationOnce(() => sleep(550).then(() => "locked"));
+  await shop.forms.atomic(2);
+  expect(shop.routes()).toEqual(["head", "head", "inbox"]);
 });
 
 it("does not hold the head while a callback runs on reserved keys", async () => {
