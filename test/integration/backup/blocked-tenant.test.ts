@@ -40,12 +40,16 @@ test("clients and exports wait for the blocked tenant only", async () => {
   };
   await blockTenant(node, "bank");
 
+  let runs = 0;
   const blocked = [
     () => bank.set("a/0", 1, BRIEFLY),
     () => bank.increment("a/1", 1, BRIEFLY),
     () => bank.atomic().increment("a/2", 1).increment("b/2", -1).commit(BRIEFLY),
     () => bank.clear({ prefix: "a/", ...BRIEFLY }),
     () => bank.snapshot((view) => view.get("a/0"), BRIEFLY),
+    // The time may run out during a repetition, and not between two.
+    () =>
+      bank.snapshot((view) => (runs++ === 0 ? view.get("a/0") : new Promise(() => {})), BRIEFLY),
     () => exported(),
     () => exported("a/0"),
   ].map((call) => expectCode(call, "RESTORE_IN_PROGRESS"));

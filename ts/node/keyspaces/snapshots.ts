@@ -79,10 +79,14 @@ export class Snapshots {
       throw overloaded("snapshots", advice);
     }
     const until = performance.now() + settings.timeout;
+    /** Set after a run has met a restore, which is then the reason if the time runs out. */
+    let blocked: RaftKVError | undefined;
     const inTime = async <Value>(work: Promise<Value>, late: () => RaftKVError) => {
       const value = await within(work, until - performance.now(), settings.signal);
       if (value !== ENDED) return value;
-      throw settings.signal?.aborted ? callError("ABORTED", "not applied", {}) : late();
+      throw settings.signal?.aborted
+        ? callError("ABORTED", "not applied", {})
+        : (blocked ?? late());
     };
     this.running++;
     try {
@@ -100,7 +104,8 @@ export class Snapshots {
           this.leave(shared);
         }
         const { loss } = run;
-        if (loss?.code === "RESTORE_IN_PROGRESS")
+        blocked = loss?.code === "RESTORE_IN_PROGRESS" ? loss : undefined;
+        if (loss !== undefined && loss === blocked)
           await inTime(pause(RESTORE_WAIT_MS * runs, settings.signal), () => loss);
       }
     } finally {
