@@ -140,7 +140,8 @@ test("interrupted scans resume without a repeat or a gap, across splits and merg
   const { source, load, scannedKeys } = transfersOf(node);
   await load(numbered(4_000));
   const { admin } = node.fleet;
-  await node.kv.setKeyspacePolicy("store", { maxShards: 2 });
+  // Only the test may merge the halves.
+  await node.kv.setKeyspacePolicy("store", { maxShards: 2, mergeThresholdRatio: 0 });
   const steps = [() => admin.split("store_0"), () => admin.merge(`store_${2 ** 26}`)];
   const scans = interruptScans(source, async () => steps.shift()?.());
   expect((await scannedKeys()).sort((a, b) => a - b)).toEqual([...Array(4_000).keys()]);
