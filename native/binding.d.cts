@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (129e23c5155ba1c0) by `npm run build`. Private.
+// Generated from crates/addon/src (4ad300af2b69a43f) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -343,6 +343,8 @@ export declare class NativeEngine {
    * to "run" events if the shard accepts the whole entry.
    */
   propose(group: number, number: number, entry: Uint8Array, byteLength: number, replies?: Uint8Array | undefined | null): void
+  /** Like `propose` for several shards of one Raft group, whose entries become one log entry. */
+  proposeJoint(groups: Array<number>, numbers: Array<number>, entries: Array<Uint8Array>): void
   /**
    * Sets whether the engine takes a shard's puts. Returns the index of the last "puts applied"
    * event, or infinity while puts are unfinished. Those precede the next proposed entry.
@@ -367,6 +369,8 @@ export declare class NativeEngine {
    * the "entry applied" event, or null. Without a key, only key-independent checks run.
    */
   precheckCommand(group: number, node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
+  /** Whether a transaction's attempt with this stamp can still commit on its home shard at `now`. */
+  isAttemptOpen(group: number, node: number, incarnation: number, request: number, stamp: number, now: number): boolean
   /**
    * Returns the reply stored for an idempotency key, or null. `name` is the hash of the key and
    * the command's id.
@@ -477,6 +481,8 @@ export declare class NativeStandaloneShard {
    * the "entry applied" event, or null. Without a key, only key-independent checks run.
    */
   precheckCommand(node: number, incarnation: number, request: number, key?: Uint8Array | undefined | null): Buffer | null
+  /** Whether a transaction's attempt with this stamp can still commit at `now`. */
+  isAttemptOpen(node: number, incarnation: number, request: number, stamp: number, now: number): boolean
   /** Returns the reply stored for an idempotency key, or null. */
   findId(key: Uint8Array, name: Uint8Array): Buffer | null
   /** Returns a page of idempotency keys, as the engine's `listIds` does. */

@@ -42,6 +42,11 @@ pub fn number(name: &str, value: f64) -> Result<u64> {
     integer(name, value, INTEGER_MAX)
 }
 
+/// Validates a request's stamp for the eviction fence.
+pub fn stamp(value: f64) -> Result<u32> {
+    integer("stamp", value, u32::MAX.into()).map(|number| number as u32)
+}
+
 /// Validates a node id.
 pub fn node(name: &str, value: f64) -> Result<u64> {
     integer_between(name, value, 1, NODE_MAX)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use napi::Env;
-use napi::bindgen_prelude::{Buffer, Object};
+use napi::bindgen_prelude::{Buffer, Object, Uint8Array};
 use napi_derive::napi;
 use raft_kv_engine::{EngineError, NativeShardInfo, Origin, RunOutcome};
 use raft_kv_state::HookEventQuery;
@@ -67,6 +67,33 @@ impl NativeEngine {
             .ok_or_else(|| invalid("the list of replies is malformed"))?;
         self.delivery.with_engine(|engine| {
             engine.propose_with_replies(group, number, &entry[..length], replies);
+            Ok(())
+        })
+    }
+
+    /// Like `propose` for several shards of one Raft group, whose entries become one log entry.
+    #[napi(catch_unwind)]
+    pub fn propose_joint(
+        &self,
+        groups: Vec<f64>,
+        numbers: Vec<f64>,
+        entries: Vec<Uint8Array>,
+    ) -> Result<()> {
+        if groups.len() != numbers.len() || groups.len() != entries.len() {
+            return Err(invalid(
+                "groups, numbers and entries must have the same length",
+            ));
+        }
+        let parts = groups
+            .iter()
+            .zip(numbers)
+            .zip(&entries)
+            .map(|((&group, it), entry)| {
+                Ok((id("group", group)?, number("number", it)?, &entry[..]))
+            });
+        let parts = parts.collect::<Result<Vec<_>>>()?;
+        self.delivery.with_engine(|engine| {
+            engine.propose_joint(&parts);
             Ok(())
         })
     }
@@ -178,6 +205,23 @@ impl NativeEngine {
             .delivery
             .with_engine(|engine| Ok(engine.precheck_command(group, origin, key)))?;
         Ok(answer.as_ref().map(encode_answer))
+    }
+
+    /// Whether a transaction's attempt with this stamp can still commit on its home shard at `now`.
+    #[napi(catch_unwind)]
+    pub fn is_attempt_open(
+        &self,
+        group: f64,
+        node: f64,
+        incarnation: f64,
+        request: f64,
+        stamp: f64,
+        now: f64,
+    ) -> Result<bool> {
+        let (group, attempt) = (id("group", group)?, origin(node, incarnation, request)?);
+        let (stamp, now) = (crate::arguments::stamp(stamp)?, number("now", now)?);
+        self.delivery
+            .with_engine(|engine| Ok(engine.is_attempt_open(group, attempt, stamp, now)))
     }
 
     /// Returns the reply stored for an idempotency key, or null. `name` is the hash of the key and

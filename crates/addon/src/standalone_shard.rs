@@ -118,6 +118,24 @@ impl NativeStandaloneShard {
         Ok(answer.as_ref().map(encode_answer))
     }
 
+    /// Whether a transaction's attempt with this stamp can still commit at `now`.
+    #[napi(catch_unwind)]
+    pub fn is_attempt_open(
+        &self,
+        node: f64,
+        incarnation: f64,
+        request: f64,
+        stamp: f64,
+        now: f64,
+    ) -> Result<bool> {
+        let attempt = origin(node, incarnation, request)?;
+        Ok(self.shard.is_attempt_open(
+            attempt,
+            crate::arguments::stamp(stamp)?,
+            number("now", now)?,
+        ))
+    }
+
     /// Returns the reply stored for an idempotency key, or null.
     #[napi(catch_unwind, ts_return_type = "Buffer | null")]
     pub fn find_id(&self, key: &[u8], name: &[u8]) -> Result<Option<Buffer>> {

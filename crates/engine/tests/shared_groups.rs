@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_kv_engine::{Damaged, Engine, EngineError, EngineOptions, ReadLeaseMemory};
@@ -118,6 +119,66 @@ async fn two_parts_for_one_shard_keep_their_order_in_two_entries() {
     let last = applied(&node.engine, BUSY);
     assert_eq!(node.host.view().applied, [(BUSY, last - 1), (BUSY, last)]);
     assert!(has(&node.engine, BUSY, 0) && has(&node.engine, BUSY, 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joint_parts_share_an_entry_and_wait_together_for_a_held_shard() {
+    let (cluster, leader) = start(1, |_| {}).await;
+    let (node, engine) = (cluster.node(leader), &cluster.node(leader).engine);
+    engine.hold_proposals(&[QUIET], Duration::from_mins(1));
+    engine.propose(BUSY, 1, &entry(0..1));
+    engine.propose_joint(&[(BUSY, 2, &entry(1..2)), (QUIET, 1, &entry(2..3))]);
+    engine.propose(BUSY, 3, &entry(3..4));
+    engine.propose(EMPTY, 1, &entry(4..5));
+    node.host.wait("unheld", |it| it.applied.len() == 2);
+    assert_eq!(
+        [0, 1, 3].map(|key| has(engine, BUSY, key)),
+        [true, false, false]
+    );
+
+    engine.hold_proposals(&[QUIET], Duration::ZERO);
+    node.host.wait("applied", |it| it.applied.len() == 5);
+    let last = applied(engine, BUSY);
+    assert_eq!(
+        node.host.view().applied[2..],
+        [(BUSY, last - 1), (QUIET, last - 1), (BUSY, last)]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_joint_part_is_applied_if_another_cannot_be() {
+    let (cluster, leader) = start(1, |_| {}).await;
+    let engine = &cluster.node(leader).engine;
+    let (valid, malformed) = (entry(0..1), vec![0xff]);
+    for (shard, other) in [(QUIET, &malformed), (BUSY, &valid), (99, &valid)] {
+        engine.propose_joint(&[(BUSY, 1, &valid), (shard, 1, other)]);
+    }
+    engine.propose(BUSY, 2, &entry(1..2));
+    cluster
+        .node(leader)
+        .host
+        .wait("applied", |it| !it.applied.is_empty());
+    assert_eq!([0, 1].map(|key| has(engine, BUSY, key)), [false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pin_has_all_parts_of_an_entry_or_none() {
+    const ENTRIES: u32 = 500;
+    let (cluster, leader) = start(1, |_| {}).await;
+    let engine = &cluster.node(leader).engine;
+    for number in 0..ENTRIES {
+        let part = entry(number * 20..number * 20 + 20);
+        engine.propose_joint(&[BUSY, QUIET].map(|it| (it, number.into(), &part[..])));
+    }
+    let deadline = Instant::now() + Duration::from_mins(1);
+    loop {
+        let pinned = engine.pin_shards(&[BUSY, QUIET]).unwrap();
+        assert_eq!(pinned[0].bytes(), pinned[1].bytes());
+        if has(engine, QUIET, ENTRIES * 20 - 1) {
+            break;
+        }
+        assert!(Instant::now() < deadline, "the entries are never applied");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

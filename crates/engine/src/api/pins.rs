@@ -1,5 +1,6 @@
 //! Engine methods that pin native shards for snapshot reads.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_kv_state::Shard;
@@ -21,6 +22,11 @@ impl Engine {
         }
         let open = groups.iter().map(|&group| self.0.find_shard(group));
         let open: Vec<_> = open.collect::<Option<_>>()?;
+        let sets = open
+            .iter()
+            .filter_map(|(group, _)| Some((group.id, group.replica.shared_shards()?)));
+        let sets: BTreeMap<_, _> = sets.collect();
+        let _between_entries: Vec<_> = sets.values().map(|it| it.applying.lock()).collect();
         NativeShard::pin_all(&open.iter().map(|(_, it)| &it.native).collect::<Vec<_>>())
     }
 

@@ -1,5 +1,6 @@
 //! Engine methods for native shards: proposals, reads, change feeds and repair.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::api::engine::Engine;
 use crate::commands::Writer;
 use crate::entries::STORED_HEADER_BYTES;
 use crate::error::EngineError;
-use crate::groups::{Destination, Group, HostEntry};
+use crate::groups::{Destination, Endpoint, Group, HostEntry};
 use crate::host::Event;
 use crate::raft::{Damaged, ShardReplica};
 use crate::shards::{FeedQuery, NativeShard, NativeShardInfo, feed_page, feed_page_within};
@@ -23,6 +24,9 @@ use crate::{commands, world};
 
 /// Maximum apply lag of a replica that serves watches.
 const WATCHED_LAG_MAX: Duration = Duration::from_secs(2);
+
+/// A shard, the host's number for its entry, the entry, and the replies that it completes.
+type Proposed<'a> = (u32, u64, &'a [u8], Vec<(u64, Bytes)>);
 
 /// The outcome of commands that the host was asked to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,30 +89,68 @@ impl Engine {
         entry: &[u8],
         replies: Vec<(u64, Bytes)>,
     ) {
-        let Some(open) = self.0.find_endpoint(group).filter(|it| it.shard.is_some()) else {
-            let unknown = false;
-            return self.0.events.push(Event::EntryFailed {
-                group,
-                number,
-                unknown,
-            });
+        self.enqueue_entries(vec![(group, number, entry, replies)]);
+    }
+
+    /// Like [`Self::propose`] for each `(shard, number, entry)`, all in one log entry. All fail unless
+    /// the shards are distinct and in one group.
+    pub fn propose_joint(&self, parts: &[(u32, u64, &[u8])]) {
+        let parts = parts
+            .iter()
+            .map(|&(shard, number, entry)| (shard, number, entry, Vec::new()));
+        self.enqueue_entries(parts.collect());
+    }
+
+    fn enqueue_entries(&self, parts: Vec<Proposed<'_>>) {
+        let find = |(shard, ..): &Proposed<'_>| {
+            self.0.find_endpoint(*shard).filter(|it| it.shard.is_some())
         };
-        let mut stored = BytesMut::with_capacity(STORED_HEADER_BYTES + entry.len());
-        stored.resize(STORED_HEADER_BYTES, 0);
-        stored.extend_from_slice(entry);
-        let commands = open
-            .host_commands
-            .swap(0, std::sync::atomic::Ordering::Relaxed);
-        let paced = self.0.proposer.begin_entry(&open, Writer::Host, commands);
-        let term = open.group.replica.lease.host_term();
-        open.written.lock().push(HostEntry {
-            number,
-            term,
-            stored,
-            paced,
-            replies,
-        });
-        self.0.proposer.list(&Destination::Local(open));
+        let endpoints: Option<Vec<_>> = parts.iter().map(find).collect();
+        let is_one_entry = |all: &Vec<Arc<Endpoint>>| {
+            all.windows(2)
+                .all(|pair| Arc::ptr_eq(&pair[0].group, &pair[1].group))
+                && all.iter().map(|it| it.id).collect::<BTreeSet<_>>().len() == all.len()
+        };
+        let endpoints = endpoints.filter(is_one_entry).unwrap_or_default();
+        let Some(group) = endpoints.first().map(|it| &it.group) else {
+            for (group, number, ..) in parts {
+                let unknown = false;
+                self.0.events.push(Event::EntryFailed {
+                    group,
+                    number,
+                    unknown,
+                });
+            }
+            return;
+        };
+        let term = group.replica.lease.host_term();
+        let entries = endpoints
+            .iter()
+            .zip(parts)
+            .map(|(open, (shard, number, entry, replies))| {
+                let mut stored = BytesMut::with_capacity(STORED_HEADER_BYTES + entry.len());
+                stored.resize(STORED_HEADER_BYTES, 0);
+                stored.extend_from_slice(entry);
+                let commands = open
+                    .host_commands
+                    .swap(0, std::sync::atomic::Ordering::Relaxed);
+                let paced = self.0.proposer.begin_entry(open, Writer::Host, commands);
+                let endpoint = Arc::downgrade(open);
+                HostEntry {
+                    shard,
+                    endpoint,
+                    number,
+                    term,
+                    stored,
+                    paced,
+                    replies,
+                }
+            });
+        let entries = entries.collect();
+        group.written.lock().push(entries);
+        for open in endpoints {
+            self.0.proposer.list(&Destination::Local(open));
+        }
         self.0.proposer.notify();
     }
 
@@ -284,6 +326,12 @@ impl Engine {
         key: Option<&[u8]>,
     ) -> Option<Answer> {
         self.shard(group, |shard| shard.precheck_single(origin, key))?
+    }
+
+    /// See [`raft_kv_state::Shard::is_attempt_open`]. `false` if this node does not have the shard.
+    #[must_use]
+    pub fn is_attempt_open(&self, group: u32, attempt: Origin, stamp: u32, now_ms: u64) -> bool {
+        self.shard(group, |shard| shard.is_attempt_open(attempt, stamp, now_ms)) == Some(true)
     }
 
     /// Looks up an idempotency key; see [`raft_kv_state::Shard::find_id`].

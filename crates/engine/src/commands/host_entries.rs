@@ -1,5 +1,6 @@
 //! Proposes the entries that the host encodes after executing a native shard's commands.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,38 +11,69 @@ use crate::commands::forwarding::Outcome;
 use crate::commands::open_entries::{OpenEntries, Part};
 use crate::commands::proposer::Proposer;
 use crate::entries::{PacedEntry, STORED_HEADER_BYTES};
-use crate::groups::{Endpoint, HostEntry};
+use crate::groups::{Endpoint, Group, HostEntry};
 use crate::host::Event;
 use crate::shards::EntryResult;
 
 impl Proposer {
-    /// Proposes a shard's host entries in order.
+    /// Proposes a group's host entries, in order for each shard.
     pub(super) async fn propose_host_entries(
         self: &Arc<Self>,
-        endpoint: &Arc<Endpoint>,
+        group: &Group,
         entries: &mut OpenEntries,
-        written: Vec<HostEntry>,
     ) {
-        for entry in written {
-            endpoint.group.replica.quiescence.touch();
-            let mut reporter = OutcomeReporter {
-                proposer: self.clone(),
-                endpoint: endpoint.clone(),
-                paced: entry.paced,
-                number: entry.number,
-                replies: entry.replies,
-                is_reported: false,
-            };
-            // A malformed entry in the log would stop every replica.
-            if let Err(error) = Entry::verify(&entry.stored[STORED_HEADER_BYTES..]) {
-                tracing::error!(group = endpoint.id, %error, "the host proposed a malformed entry");
-                reporter.report_failure(false);
+        for joint in self.take_unheld(group) {
+            group.replica.quiescence.touch();
+            let count = joint.len();
+            let mut parts: Vec<_> = joint
+                .into_iter()
+                .filter_map(|it| self.report_on(it))
+                .collect();
+            if parts.len() < count || !parts.iter().all(|(it, stored, _)| it.is_valid(stored)) {
+                parts
+                    .iter_mut()
+                    .for_each(|(it, ..)| it.report_failure(false));
                 continue;
             }
-            let done = Box::new(move |result| reporter.report(result));
-            let (stored, term) = (entry.stored.freeze(), Some(entry.term));
-            entries.add(endpoint, Part { stored, term, done }).await;
+            // An entry that the host wrote after it stopped puts follows them all.
+            for (reporter, ..) in &parts {
+                self.propose_puts(&reporter.endpoint, entries).await;
+            }
+            let parts = parts.into_iter().map(|(reporter, stored, term)| Part {
+                endpoint: reporter.endpoint.clone(),
+                stored,
+                term: Some(term),
+                done: Box::new(move |result| reporter.report(result)),
+            });
+            entries.add(parts.collect()).await;
         }
+    }
+
+    /// Leaves the entries of held shards queued, and with them all that must not overtake those.
+    fn take_unheld(&self, group: &Group) -> Vec<Vec<HostEntry>> {
+        let mut blocked = BTreeSet::new();
+        let is_free = |joint: &mut Vec<HostEntry>| {
+            let shards = || joint.iter().map(|it| it.shard);
+            let waits = shards().any(|it| blocked.contains(&it) || self.is_held(it));
+            if waits {
+                blocked.extend(shards());
+            }
+            !waits
+        };
+        group.written.lock().extract_if(.., is_free).collect()
+    }
+
+    /// Returns the entry's reporter, bytes and term, unless its shard has been closed.
+    fn report_on(self: &Arc<Self>, entry: HostEntry) -> Option<(OutcomeReporter, Bytes, u64)> {
+        let reporter = OutcomeReporter {
+            proposer: self.clone(),
+            endpoint: entry.endpoint.upgrade()?,
+            paced: entry.paced,
+            number: entry.number,
+            replies: entry.replies,
+            is_reported: false,
+        };
+        Some((reporter, entry.stored.freeze(), entry.term))
     }
 }
 
@@ -56,6 +88,16 @@ struct OutcomeReporter {
 }
 
 impl OutcomeReporter {
+    /// A malformed entry in the log would stop every replica.
+    fn is_valid(&self, stored: &[u8]) -> bool {
+        let group = self.endpoint.id;
+        Entry::verify(&stored[STORED_HEADER_BYTES..])
+            .inspect_err(
+                |error| tracing::error!(group, %error, "the host proposed a malformed entry"),
+            )
+            .is_ok()
+    }
+
     fn report(mut self, result: Option<EntryResult>) {
         let Some(result) = result else {
             return self.report_failure(false);

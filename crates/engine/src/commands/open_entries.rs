@@ -27,6 +27,7 @@ type Completion = Box<dyn FnOnce(Option<EntryResult>) + Send>;
 
 /// One shard's share of a log entry.
 pub(super) struct Part {
+    pub(super) endpoint: Arc<Endpoint>,
     /// Reserved header space, followed by an entry of the state crate.
     pub(super) stored: Bytes,
     /// The only term in which it may be appended, if that matters.
@@ -72,18 +73,20 @@ impl OpenEntries {
         }
     }
 
-    /// Adds a part, after all that were added before.
-    pub(super) async fn add(&mut self, endpoint: &Endpoint, part: Part) {
-        let group = &endpoint.group;
-        if part.term.is_some()
-            && let Some(awaited) = self.awaited.get_mut(&group.id)
-        {
-            awaited.shards.remove(&endpoint.id);
+    /// Adds parts of one group to one entry, after all that were added before.
+    pub(super) async fn add(&mut self, parts: Vec<Part>) {
+        let Some(group) = parts.first().map(|it| it.endpoint.group.clone()) else {
+            return;
+        };
+        if let Some(awaited) = self.awaited.get_mut(&group.id) {
+            for part in parts.iter().filter(|it| it.term.is_some()) {
+                awaited.shards.remove(&part.endpoint.id);
+            }
         }
         if self
             .open
             .get(&group.id)
-            .is_some_and(|it| !it.accepts(endpoint, &part))
+            .is_some_and(|it| !it.accepts(&parts))
         {
             self.propose(group.id).await;
         }
@@ -95,10 +98,12 @@ impl OpenEntries {
             term: None,
             bytes: 0,
         });
-        (entry.term, entry.bytes) = (entry.term.or(part.term), entry.bytes + part.stored.len());
-        entry.shards.insert(endpoint.id);
-        entry.parts.push((endpoint.id, part.stored));
-        entry.completions.push(part.done);
+        for part in parts {
+            (entry.term, entry.bytes) = (entry.term.or(part.term), entry.bytes + part.stored.len());
+            entry.shards.insert(part.endpoint.id);
+            entry.parts.push((part.endpoint.id, part.stored));
+            entry.completions.push(part.done);
+        }
         if group.replica.shared_shards().is_none() {
             self.propose(group.id).await;
         }
@@ -132,11 +137,14 @@ impl OpenEntries {
 }
 
 impl OpenEntry {
-    fn accepts(&self, endpoint: &Endpoint, part: &Part) -> bool {
-        Arc::ptr_eq(&self.group, &endpoint.group)
-            && !self.shards.contains(&endpoint.id)
-            && self.term.zip(part.term).is_none_or(|(own, its)| own == its)
-            && self.bytes + part.stored.len() <= SHARED_ENTRY_BYTES_MAX
+    fn accepts(&self, parts: &[Part]) -> bool {
+        let fits = |part: &Part| {
+            Arc::ptr_eq(&self.group, &part.endpoint.group)
+                && !self.shards.contains(&part.endpoint.id)
+                && self.term.zip(part.term).is_none_or(|(own, its)| own == its)
+        };
+        let bytes: usize = parts.iter().map(|it| it.stored.len()).sum();
+        parts.iter().all(fits) && self.bytes + bytes <= SHARED_ENTRY_BYTES_MAX
     }
 
     async fn propose(self) {

@@ -143,8 +143,8 @@ impl Proposer {
         self.notify();
     }
 
-    fn is_held(&self, to: &Destination) -> bool {
-        let until = self.holds.lock().get(&to.queue().group).copied();
+    pub(super) fn is_held(&self, shard: u32) -> bool {
+        let until = self.holds.lock().get(&shard).copied();
         until.is_some_and(|until| Instant::now() < until)
     }
 
@@ -172,7 +172,7 @@ impl Proposer {
             std::mem::swap(&mut listed, &mut *self.listed.lock());
             listed.append(&mut held);
             for to in listed.drain(..) {
-                if waits_for_disk(&to) || self.is_held(&to) {
+                if waits_for_disk(&to) || self.is_held(to.queue().group) {
                     held.push(to);
                     continue;
                 }
@@ -225,10 +225,8 @@ impl Proposer {
             });
             return;
         }
-        // Taken first, so that an entry that the host wrote after it stopped puts follows them all.
-        let written = std::mem::take(&mut *endpoint.written.lock());
+        self.propose_host_entries(group, entries).await;
         self.propose_puts(endpoint, entries).await;
-        self.propose_host_entries(endpoint, entries, written).await;
         loop {
             let should_forward = replica.should_forward();
             let next = if should_forward {

@@ -127,16 +127,13 @@ impl Proposer {
             }
             proposed.summary = summary;
             let done = Box::new(move |result| proposed.settle(result));
-            entries
-                .add(
-                    endpoint,
-                    Part {
-                        stored,
-                        term: None,
-                        done,
-                    },
-                )
-                .await;
+            let part = Part {
+                endpoint: endpoint.clone(),
+                stored,
+                term: None,
+                done,
+            };
+            entries.add(vec![part]).await;
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct Group {
     pub(crate) snapshot_wanted: AtomicBool,
     /// The node's table owns them.
     pub(crate) endpoints: Mutex<BTreeMap<u32, Weak<Endpoint>>>,
+    /// The host's entries that wait to be proposed, in order. Those of one item share a log entry.
+    pub(crate) written: Mutex<Vec<Vec<HostEntry>>>,
     raft: OnceLock<Raft>,
 }
 
@@ -41,6 +43,7 @@ impl Group {
             adding: tokio::sync::Mutex::new(()),
             snapshot_wanted: AtomicBool::new(false),
             endpoints: Mutex::default(),
+            written: Mutex::default(),
             raft: OnceLock::new(),
         }
     }
@@ -83,6 +86,8 @@ impl Group {
 
 /// An entry encoded by the host.
 pub(crate) struct HostEntry {
+    pub(crate) shard: u32,
+    pub(crate) endpoint: Weak<Endpoint>,
     /// The host's correlation id.
     pub(crate) number: u64,
     /// The only term in which it may be appended. In a later one, another leader may have come between.
@@ -103,8 +108,7 @@ pub(crate) struct Endpoint {
     pub(crate) shard: Option<Arc<ShardReplica>>,
     pub(crate) stamper: Arc<Stamper>,
     pub(crate) queue: CommandQueue,
-    /// Host entries waiting to be proposed.
-    pub(crate) written: Mutex<Vec<HostEntry>>,
+
     pub(crate) puts: Mutex<Puts>,
     /// Lock order: after the pacer.
     pub(crate) pace: Mutex<Pace>,
@@ -132,7 +136,6 @@ impl Endpoint {
             shard,
             queue: CommandQueue::new(id, stamper.clone(), flight),
             stamper,
-            written: Mutex::default(),
             puts: Mutex::new(Puts::new(injected_bugs)),
             pace: Mutex::default(),
             host_commands: AtomicUsize::new(0),

@@ -145,6 +145,10 @@ fn find(endpoint: &Endpoint, key: &[u8], clock_offset_ms: u64) -> Option<(u64, O
     shard.read_lease.is_usable().then_some(())?;
     let applied_before = replica.applied_index.load(Ordering::SeqCst);
     let (index, record) = shard.try_find_owned(key)?;
+    // The entry's other parts may not be applied yet, and a later read of those would go back in time.
+    if replica.shared_shards().is_some() && index > replica.applied_index.load(Ordering::SeqCst) {
+        return None;
+    }
     let applied = index.max(applied_before);
     let now_ms = || endpoint.stamper.time_ms() as u64 + clock_offset_ms;
     // An expiry or an alarm takes effect only through an entry of the host.

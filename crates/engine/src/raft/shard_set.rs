@@ -28,6 +28,9 @@ pub(crate) struct ShardSet {
     pub(crate) layout: EntryLayout,
     pub(crate) memory: Arc<Memory>,
     pub(crate) leases: HeldLeases,
+    /// Held while an entry with several parts is applied, so that no pin has only some of them. Lock
+    /// order: before the shards' states.
+    pub(crate) applying: Mutex<()>,
     /// A removed shard's files wait for the next manifest.
     pub(super) has_removals: AtomicBool,
     group: u32,
@@ -75,6 +78,7 @@ impl ShardSet {
             },
             memory,
             leases: HeldLeases::default(),
+            applying: Mutex::new(()),
             has_removals: AtomicBool::new(false),
             group,
             members: RwLock::default(),

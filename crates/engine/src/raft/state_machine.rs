@@ -420,6 +420,7 @@ fn wants_snapshot(concerned: &[Concerned]) -> bool {
 
 /// Each part depends only on its own shard, so that eviction and rebuilding can replay one shard.
 fn apply_parts(shards: &ShardSet, index: u64, parts: &[(u32, Bytes)]) -> Outcome {
+    let _applying = (parts.len() > 1).then(|| shards.applying.lock());
     let apply =
         |(id, part): &(u32, Bytes)| shards.get(*id).map(|it| it.apply(index, part)).transpose();
     parts.iter().map(apply).collect()

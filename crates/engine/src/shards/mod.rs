@@ -400,6 +400,14 @@ impl NativeShard {
         self.state.lock().shard.precheck_single(origin, key)
     }
 
+    /// See [`Shard::is_attempt_open`].
+    pub(crate) fn is_attempt_open(&self, attempt: Origin, stamp: u32, now_ms: u64) -> bool {
+        self.state
+            .lock()
+            .shard
+            .is_attempt_open(attempt, stamp, now_ms)
+    }
+
     /// See [`Shard::find_id`].
     pub(crate) fn find_id(&self, key: &[u8], id: u64) -> Option<Vec<u8>> {
         self.state.lock().shard.find_id(key, id)

@@ -240,7 +240,7 @@ impl<'a> Entry<'a> {
                     };
                     take(key);
                 }
-                transaction::PREPARE | transaction::DECIDE => {
+                transaction::PREPARE | transaction::DECIDE | transaction::JOINT => {
                     let step = TransactionStep::read(kind, &mut Reader::new(content));
                     let Ok(writes) = step.and_then(|step| step.writes().decode()) else {
                         return false;
@@ -405,6 +405,7 @@ impl<'a> Section<'a> {
             step::CALL => Self::Call(Call::read(&mut content)?),
             transaction::PREPARE
             | transaction::DECIDE
+            | transaction::JOINT
             | transaction::RECOVER
             | transaction::RESOLVE
             | transaction::FORGET => Self::Transaction(TransactionStep::read(kind, &mut content)?),

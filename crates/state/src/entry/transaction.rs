@@ -27,6 +27,9 @@ pub enum Action<'a> {
     },
     /// Home shard: commits or refuses the attempt.
     Decide(Decision<'a>),
+    /// Applies one shard's part of an attempt whose parts are all in one log entry. The leader has
+    /// decided it, so no session refuses it. Only the home shard's part has a result.
+    Joint(Decision<'a>),
     /// Home shard: reports whether the attempt has committed, and otherwise prevents that.
     Recover {
         /// The hash of the home key.
@@ -47,7 +50,7 @@ pub enum Action<'a> {
     Forget,
 }
 
-/// The content of [`Action::Decide`].
+/// The content of [`Action::Decide`] and [`Action::Joint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decision<'a> {
     /// The hash of the home key, with which the outcome moves.
@@ -78,6 +81,7 @@ pub(super) const DECIDE: u64 = 43;
 pub(super) const RECOVER: u64 = 45;
 pub(super) const RESOLVE: u64 = 47;
 pub(super) const FORGET: u64 = 49;
+pub(super) const JOINT: u64 = 51;
 
 impl<'a> Writes<'a> {
     /// Decodes and validates the mutations.
@@ -117,11 +121,35 @@ impl Origin {
     }
 }
 
+impl<'a> Decision<'a> {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.hash.into());
+        put_varint(out, self.stamp.into());
+        put_varint(out, self.acknowledged);
+        put_bytes(out, self.result);
+        put_bytes(out, self.participants);
+        out.extend_from_slice(self.writes.0);
+    }
+
+    fn read(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        Ok(Self {
+            hash: reader.varint_u32()?,
+            stamp: reader.varint_u32()?,
+            acknowledged: reader.varint()?,
+            result: reader.bytes()?,
+            participants: reader.bytes()?,
+            writes: Writes(reader.rest()),
+        })
+    }
+}
+
 impl<'a> TransactionStep<'a> {
     /// The keys that the step itself lists.
     pub(crate) fn writes(&self) -> Writes<'a> {
         match self.action {
-            Action::Prepare { writes, .. } | Action::Decide(Decision { writes, .. }) => writes,
+            Action::Prepare { writes, .. }
+            | Action::Decide(Decision { writes, .. })
+            | Action::Joint(Decision { writes, .. }) => writes,
             Action::Recover { .. } | Action::Resolve { .. } | Action::Forget => Writes(&[]),
         }
     }
@@ -136,13 +164,12 @@ impl<'a> TransactionStep<'a> {
                 PREPARE
             }
             Action::Decide(decision) => {
-                put_varint(out, decision.hash.into());
-                put_varint(out, decision.stamp.into());
-                put_varint(out, decision.acknowledged);
-                put_bytes(out, decision.result);
-                put_bytes(out, decision.participants);
-                out.extend_from_slice(decision.writes.0);
+                decision.put(out);
                 DECIDE
+            }
+            Action::Joint(decision) => {
+                decision.put(out);
+                JOINT
             }
             Action::Recover { hash, stamp } => {
                 put_varint(out, hash.into());
@@ -171,14 +198,8 @@ impl<'a> TransactionStep<'a> {
                 home: reader.bytes()?,
                 writes: Writes(reader.rest()),
             },
-            DECIDE => Action::Decide(Decision {
-                hash: reader.varint_u32()?,
-                stamp: reader.varint_u32()?,
-                acknowledged: reader.varint()?,
-                result: reader.bytes()?,
-                participants: reader.bytes()?,
-                writes: Writes(reader.rest()),
-            }),
+            DECIDE => Action::Decide(Decision::read(reader)?),
+            JOINT => Action::Joint(Decision::read(reader)?),
             RECOVER => Action::Recover {
                 hash: reader.varint_u32()?,
                 stamp: reader.varint_u32()?,

@@ -59,20 +59,30 @@ impl Sessions {
         if !self.is_fenced() {
             return refused;
         }
-        let now = u32::try_from(now_ms / 1000).unwrap_or(u32::MAX);
+
         for (at, mark) in marks.iter().enumerate() {
             let Some(Session { fence, .. }) = self.session_mut(mark.origin(0)) else {
                 continue;
             };
-            let StampRange { lowest, highest } = stamps.get(at).copied().unwrap_or_default();
-            let current = now.max(fence.floor);
-            if lowest < fence.floor || highest >= current.saturating_add(STAMP_LEAD_SECONDS_MAX) {
-                refused.push((at as u32, current));
-            } else {
-                fence.highest = fence.highest.max(highest);
+            let range = stamps.get(at).copied().unwrap_or_default();
+            match correction(fence.floor, range, now_ms) {
+                Some(current) => refused.push((at as u32, current)),
+                None => fence.highest = fence.highest.max(range.highest),
             }
         }
         refused
+    }
+
+    /// Whether the node's session, or a new one, would accept `stamp` with the fence on.
+    pub(crate) fn admits_stamp(&self, node: u64, stamp: u32, now_ms: u64) -> bool {
+        let evicted = self.evicted.unwrap_or(unfenced_marks(self.by_node.len()));
+        let session = self.table(node).get(&node);
+        let floor = session.map_or(evicted.floor_of(node), |it| it.fence.floor);
+        let range = StampRange {
+            lowest: stamp,
+            highest: stamp,
+        };
+        correction(floor, range, now_ms).is_none()
     }
 
     /// Makes the eviction of a node's session fence off `stamp`. Returns whether the session still
@@ -134,6 +144,12 @@ impl Sessions {
             fence.highest = fence.highest.max(theirs.highest);
         }
     }
+}
+
+/// An acceptable stamp, if a session with this floor refuses those in the range.
+fn correction(floor: u32, StampRange { lowest, highest }: StampRange, now_ms: u64) -> Option<u32> {
+    let current = u32::try_from(now_ms / 1000).unwrap_or(u32::MAX).max(floor);
+    (lowest < floor || highest >= current.saturating_add(STAMP_LEAD_SECONDS_MAX)).then_some(current)
 }
 
 /// The marks of a table without a fence. If it is full, it may have evicted sessions with stamp 0.

@@ -97,6 +97,18 @@ impl MutationApplier<'_> {
                 self.shard.sessions.index_client(attempt.node);
                 verdict.unwrap_or(applied)
             }
+            Action::Joint(part) => {
+                let writes = part.writes.validated();
+                // Only a faulty leader gets here. The refusal makes it report that.
+                if !shard.can_lock(&writes) {
+                    return Verdict::Refused;
+                }
+                if !part.result.is_empty() {
+                    shard.retain_joint_result(attempt, &part);
+                }
+                self.install(index, &writes);
+                applied
+            }
             Action::Recover { hash, stamp } => shard.recover(attempt, hash, stamp),
             Action::Resolve {
                 position,
@@ -178,6 +190,23 @@ impl Shard {
     #[must_use]
     pub fn describe_transactions(&self) -> Vec<u8> {
         self.intents.describe(self.hasher)
+    }
+
+    /// Whether a decision with this stamp would find its request open and pass the eviction fence
+    /// at `now_ms`. A leader asks before it logs the attempt as [`Action::Joint`].
+    #[must_use]
+    pub fn is_attempt_open(&self, attempt: Origin, stamp: u32, now_ms: u64) -> bool {
+        self.sessions.is_open(attempt) && self.sessions.admits_stamp(attempt.node, stamp, now_ms)
+    }
+
+    fn retain_joint_result(&mut self, attempt: Origin, part: &Decision<'_>) {
+        self.open_session(attempt, part.acknowledged);
+        self.sessions.cover_stamp(attempt.node, part.stamp);
+        if self.sessions.is_open(attempt) {
+            let outcome = (attempt.request, Outcome::Value(part.result));
+            self.sessions.record_results(attempt, part.hash, [outcome]);
+        }
+        self.sessions.index_client(attempt.node);
     }
 
     /// Whether all keys are owned, unlocked and still at their base versions.

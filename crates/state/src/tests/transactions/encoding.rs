@@ -36,15 +36,19 @@ fn prepare(writes: &[u8]) -> Action<'_> {
     }
 }
 
-fn decide(writes: &[u8]) -> Action<'_> {
-    Action::Decide(Decision {
+fn decision(writes: &[u8]) -> Decision<'_> {
+    Decision {
         hash: 5,
         stamp: 1,
         acknowledged: 3,
         result: b"R",
         participants: b"P",
         writes: Writes(writes),
-    })
+    }
+}
+
+fn decide(writes: &[u8]) -> Action<'_> {
+    Action::Decide(decision(writes))
 }
 
 fn resolve(position: u64) -> Action<'static> {
@@ -55,7 +59,7 @@ fn resolve(position: u64) -> Action<'static> {
     }
 }
 
-fn all_actions(writes: &[u8]) -> [Action<'_>; 5] {
+fn all_actions(writes: &[u8]) -> [Action<'_>; 6] {
     let recover = Action::Recover { hash: 5, stamp: 6 };
     [
         prepare(writes),
@@ -63,6 +67,7 @@ fn all_actions(writes: &[u8]) -> [Action<'_>; 5] {
         recover,
         resolve(8),
         Action::Forget,
+        Action::Joint(decision(writes)),
     ]
 }
 
@@ -116,12 +121,13 @@ fn raw_section(kind: u64, content: &[u8]) -> Vec<u8> {
 }
 
 /// The stored layout of each step without writes: its kind and content.
-const LAYOUTS: [(u64, &[u8]); 5] = [
+const LAYOUTS: [(u64, &[u8]); 6] = [
     (41, &[7, 2, 4, 1, b'H']),
     (43, &[7, 2, 4, 5, 1, 3, 1, b'R', 1, b'P']),
     (45, &[7, 2, 4, 5, 6]),
     (47, &[7, 2, 4, 5, 8, 1]),
     (49, &[7, 2, 4]),
+    (51, &[7, 2, 4, 5, 1, 3, 1, b'R', 1, b'P']),
 ];
 
 #[test]
@@ -132,6 +138,46 @@ fn steps_keep_their_stored_layout() {
             raw_section(kind, content)
         );
     }
+}
+
+#[test]
+fn a_joint_part_is_applied_whatever_its_session_says() {
+    let mut shard = Shard::new(KEYSPACE, Some(HashRange::FULL));
+    let write = |key: &[u8]| encode_sections(&[mutation(key, 0, set(b"value"))]);
+    let (first, second, third) = (write(b"first"), write(b"second"), write(b"third"));
+    let is_open = |shard: &Shard, request, stamp| shard.is_attempt_open(attempt(request), stamp, 0);
+    let applied = |since| Verdict::Applied { since };
+
+    let without_result = Decision {
+        result: b"",
+        ..decision(&first)
+    };
+    assert_eq!(
+        apply(&mut shard, 1, 4, Action::Joint(without_result)),
+        applied(0)
+    );
+    assert!(is_open(&shard, 4, 1) && !is_open(&shard, 4, 60));
+
+    assert_eq!(
+        apply(&mut shard, 2, 4, Action::Joint(decision(&second))),
+        applied(1)
+    );
+    assert!(!is_open(&shard, 4, 1) && !is_open(&shard, 2, 1) && is_open(&shard, 5, 1));
+    assert_eq!(
+        apply(&mut shard, 3, 4, decide(&[])),
+        Verdict::Committed(b"R"[..].into())
+    );
+
+    // Request 2 is acknowledged, but the entry's other parts take effect.
+    assert_eq!(
+        apply(&mut shard, 4, 2, Action::Joint(decision(&third))),
+        applied(2)
+    );
+    assert!(!shard.has_transactions());
+    assert_eq!(
+        apply(&mut shard, 5, 6, Action::Joint(decision(&third))),
+        Verdict::Refused
+    );
 }
 
 #[test]
