@@ -155,32 +155,36 @@ export class SimulatedGroup {
 
   /** The leader appends an entry, or adds a part to the last one. A shard has one part per entry. */
   append(bytes: Uint8Array, done: Done, shard = this.id): void {
-    const part = { shard, body: this.isNative ? bytes : this.stamped(bytes) };
+    this.appendParts([{ shard, body: this.isNative ? bytes : this.stamped(bytes) }], [done]);
+  }
+
+  /** The same for parts that must share an entry. */
+  appendParts(parts: Part[], done: Done[]): void {
     const last = this.appended.at(-1);
     const isOpen =
       last?.term === this.term &&
       last.change === undefined &&
       this.world.time.now - last.appendedAt <= ROUND_MS &&
-      last.parts.every((it) => it.shard !== shard);
-    if (!isOpen) this.appendEntry([part], done);
+      last.parts.every((it) => parts.every(({ shard }) => it.shard !== shard));
+    if (!isOpen) this.appendEntry(parts, done);
     else {
-      last.parts.push(part);
-      last.done.push(done);
+      last.parts.push(...parts);
+      last.done.push(...done);
     }
   }
 
   /** The leader appends an entry that adds or removes a shard. */
   appendChange(change: ShardChange, done: Done): void {
-    this.appendEntry([], done, change);
+    this.appendEntry([], [done], change);
   }
 
-  private appendEntry(parts: Part[], done: Done, change?: ShardChange): void {
+  private appendEntry(parts: Part[], done: Done[], change?: ShardChange): void {
     if (this.removed) {
-      done("lost", 0);
+      for (const tell of done) tell("lost", 0);
       return;
     }
     const { term, leader, world } = this;
-    this.appended.push({ term, leader, parts, change, done: [done], appendedAt: world.time.now });
+    this.appended.push({ term, leader, parts, change, done, appendedAt: world.time.now });
     this.commitSoon();
   }
 

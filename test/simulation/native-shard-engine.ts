@@ -42,6 +42,13 @@ export interface RunResult {
 const NOTHING = new Uint8Array(0);
 const OUTCOMES = Object.keys(RUN_OUTCOME) as (keyof typeof RUN_OUTCOME)[];
 
+interface ProposedPart {
+  readonly id: number;
+  readonly number: number;
+  readonly body: Uint8Array;
+  readonly replies: Uint8Array;
+}
+
 interface Run {
   readonly group: number;
   readonly over: (ran: RunResult) => void;
@@ -104,24 +111,54 @@ export class NativeShardEngine extends EngineCore {
     byteLength: number,
     replies?: Uint8Array | null,
   ): void {
-    const [shard, open] = [this.shards.get(id), this.openOf(id)];
-    const group = this.world.groups.get(shard?.group ?? id);
+    this.proposeParts([
+      { id, number, body: entry.slice(0, byteLength), replies: replies ?? NOTHING },
+    ]);
+  }
+
+  proposeJoint(
+    ids: readonly number[],
+    numbers: readonly number[],
+    entries: readonly Uint8Array[],
+  ): void {
+    this.proposeParts(
+      ids.map((id, at) => ({ id, number: numbers[at]!, body: entries[at]!, replies: NOTHING })),
+    );
+  }
+
+  private proposeParts(parts: readonly ProposedPart[]): void {
+    const shards = parts.map(({ id }) => this.shards.get(id));
+    const open = this.openOf(parts[0]!.id);
+    const group = this.world.groups.get(shards[0]?.group ?? parts[0]!.id);
     const { time } = this.world;
-    if (shard === undefined || group?.leader !== this.node || open?.ready !== group.term) {
+    const areHere = shards.every((shard) => shard !== undefined && shard.group === group?.id);
+    if (!areHere || group?.leader !== this.node || open?.ready !== group.term) {
       // A deposed leader's proposal never commits, even if it has been elected again.
       const wait = open === undefined ? 0 : time.between(0, STALE_LEADER_MS_MAX);
-      time.schedule(this.owner, wait, () => this.push(eventFrames.notTaken(id, number, false)));
+      time.schedule(this.owner, wait, () => {
+        for (const { id, number } of parts) this.push(eventFrames.notTaken(id, number, false));
+      });
       return;
     }
-    shard.undecided++;
-    const done = (outcome: Outcome, index: number) => {
-      shard.undecided--;
-      const isToCome =
-        outcome === "applied" && this.shards.get(id) === shard && open.deliveredIndex < index;
-      if (isToCome) shard.proposals.set(index, { number, replies: replies ?? NOTHING });
-      else this.push(eventFrames.notTaken(id, number, outcome !== "lost"));
-    };
-    group.append(entry.slice(0, byteLength), done, id);
+    const done = parts.map(({ id, number, replies }, at) => {
+      const shard = shards[at]!;
+      shard.undecided++;
+      return (outcome: Outcome, index: number) => {
+        shard.undecided--;
+        const isToCome =
+          outcome === "applied" && this.shards.get(id) === shard && open.deliveredIndex < index;
+        if (isToCome) shard.proposals.set(index, { number, replies });
+        else this.push(eventFrames.notTaken(id, number, outcome !== "lost"));
+      };
+    });
+    group.appendParts(
+      parts.map(({ id, body }) => ({ shard: id, body })),
+      done,
+    );
+  }
+
+  isAttemptOpen(group: number, ...asked: Parameters<StandaloneShard["isAttemptOpen"]>): boolean {
+    return this.shard(group)?.isAttemptOpen(...asked) ?? false;
   }
 
   findRecord(group: number, key: Uint8Array): Buffer | null {

@@ -41,6 +41,7 @@ export interface Committer {
   reserve(keys: readonly PlannedKey[], limit: TimeLimit): Promise<Reservation | AttemptFailure>;
   canWaitInOrder(keys: readonly PlannedKey[], refusing: ReadonlySet<number>): boolean;
   canGoFirst(keys: readonly PlannedKey[], group: number): boolean;
+  isJoint(keys: readonly PlannedKey[]): boolean;
   groupsOf(keys: readonly PlannedKey[]): Set<number>;
   readonly forecast: RefusalForecast;
   rehearse(
@@ -266,11 +267,17 @@ export class BatchCommit implements Commit {
     return this.refusals.findUnanimous() !== undefined;
   }
 
-  recordIds(): void {
-    this.distribute();
+  recordIds(placeOf?: (key: PlannedKey) => number): void {
+    const places = new Map<PlannedKey, number>();
+    if (placeOf === undefined) this.distribute();
+    else
+      for (const [merged, parts] of this.parts)
+        for (const { key, from } of parts) places.set(key, placeOf(merged) + from);
+    const placeOfOwn = placeOf && ((key: PlannedKey) => places.get(key) as number);
     const refused = this.refusals.find();
     for (const member of this.members)
-      if (!refused.has(member) && !this.refusals.refusedBy.has(member)) member.commit.recordIds?.();
+      if (!refused.has(member) && !this.refusals.refusedBy.has(member))
+        member.commit.recordIds?.(placeOfOwn);
     for (const [merged, parts] of this.parts) {
       if (!merged.isId) continue;
       merged.operations = [];
@@ -337,7 +344,8 @@ export class BatchCommit implements Commit {
 
   /**
    * Returns the batch to commit on reserved keys if the `refusing` groups refuse some members, as
-   * `rehearse` does. A single such group needs no dry run, since the others can follow its choice.
+   * `rehearse` does. A single such group needs no dry run, since the others can follow its choice, and
+   * neither do shards that one leader decides for.
    * The dry run would add about 20 % to the CPU time of a repeated batch in the `sell-out` benchmark.
    */
   private async anticipate(
@@ -351,7 +359,11 @@ export class BatchCommit implements Commit {
     const hasTakenIds = [...refusedBy.values()].some(({ isId }) => isId);
     try {
       const isSimple = other === undefined && !this.hasReads && !hasTakenIds;
-      if (isSimple && (group === undefined || committer.canGoFirst(this.keys, group))) {
+      const isJoint = !this.hasReads && committer.isJoint(this.keys);
+      if (
+        isJoint ||
+        (isSimple && (group === undefined || committer.canGoFirst(this.keys, group)))
+      ) {
         const batch = merge(this.members, { refusedBy: new Map(), duplicates });
         batch.firstGroup = group;
         return batch;

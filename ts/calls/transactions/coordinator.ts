@@ -36,6 +36,9 @@ import type { TimeLimit } from "./time-limit.ts";
 /** The failures of a dry run that do not show that a restore has ended. */
 const RESTORE_MAY_REMAIN = ["restoring", "moved", "unavailable"] as const;
 
+/** How long attempts on a home shard use two-phase commit after its leader has asked for that. */
+const APART_MS = 1_000;
+
 /** The coordinator's dependencies on its node. */
 export interface CoordinatorContext {
   readonly engine: NativeEngine;
@@ -66,6 +69,8 @@ export class Coordinator implements Committer {
   readonly client: CommandSender;
   private readonly context: CoordinatorContext;
   private readonly router: TransactionRouter;
+  /** The home shards whose leaders have recently answered with `isApart`. */
+  private readonly apart = new Set<number>();
 
   constructor(context: CoordinatorContext) {
     this.context = context;
@@ -125,7 +130,9 @@ export class Coordinator implements Committer {
    * in `refusing` comes after another.
    */
   canWaitInOrder(keys: readonly PlannedKey[], refusing: ReadonlySet<number>): boolean {
-    const [, second, third] = this.shardsOf(inLockOrder(keys)) ?? [];
+    const shards = this.shardsOf(inLockOrder(keys)) ?? [];
+    const [, second, third] = shards;
+    if (this.areJoint(shards)) return true;
     return second === undefined || (third === undefined && !refusing.has(second.group));
   }
 
@@ -141,6 +148,16 @@ export class Coordinator implements Committer {
       ({ route, hash }) => this.router.ownerOf(route, hash) ?? CONVERTING_GROUP,
     );
     return !shards.includes(CONVERTING_GROUP) && this.router.shareGroup(shards);
+  }
+
+  /** Whether an attempt on these keys would commit several shards in one log entry. */
+  isJoint(keys: readonly PlannedKey[]): boolean {
+    return this.areJoint(this.shardsOf(inLockOrder(keys)) ?? []);
+  }
+
+  private areJoint(shards: readonly ShardKeys[]): boolean {
+    if (shards.length < 2 || this.apart.has((shards.at(-1) as ShardKeys).group)) return false;
+    return this.router.shareGroup(shards.map(({ group }) => group));
   }
 
   /** The groups that own the keys according to the local routes. */
@@ -268,12 +285,16 @@ export class Coordinator implements Committer {
     let attempt: Attempt | undefined;
     try {
       limit.check();
+      const shards = this.shardsOf(inLockOrder(commit.keys), limit) ?? [];
+      if (!limit.needsTwoPhases && this.areJoint(shards)) {
+        const keys = shards.flatMap((shard) => shard.keys);
+        attempt = new Attempt(this.client, keys.at(-1) as PlannedKey, commit, reservation);
+        attempt.parts = shards.map(({ group, keys: own }) => [group, own.length]);
+        if (keys.at(-1)?.isId) commit.recordIds?.(placesIn(keys));
+        return commit.mayDecide?.() === false ? "locked" : await this.decide(attempt, keys, limit);
+      }
       // Only reserved keys may be taken out of lock order.
-      const firstGroup = reservation?.isHeld ? commit.firstGroup : undefined;
-      const participants = withFirst(
-        this.shardsOf(inLockOrder(commit.keys), limit) ?? [],
-        firstGroup,
-      );
+      const participants = withFirst(shards, reservation?.isHeld ? commit.firstGroup : undefined);
       const homeShard = participants.pop();
       if (homeShard === undefined) return "unavailable";
       attempt = new Attempt(this.client, homeShard.keys.at(-1) as PlannedKey, commit, reservation);
@@ -382,7 +403,7 @@ export class Coordinator implements Committer {
     keys: readonly PlannedKey[],
     limit: TimeLimit,
   ): Promise<AttemptFailure | null> {
-    const { request, home, participants, terms } = attempt;
+    const { request, home, participants, parts, terms } = attempt;
     const acknowledged = this.client.local.acknowledged();
     const message: DecideRequest = {
       type: "decide",
@@ -391,6 +412,7 @@ export class Coordinator implements Committer {
       home,
       ...contentOf(attempt.commit, keys, attempt.commit.membersOf?.([keys])?.[0]),
       participants,
+      ...(parts && { parts }),
       ...terms,
     };
     const target = targetOf(keys);
@@ -414,12 +436,22 @@ export class Coordinator implements Committer {
         attempt.mayCommit = false;
         if (reply.type === "retry" && reply.duplicates)
           attempt.commit.correctDuplicates?.(reply.duplicates);
+        if (reply.type === "retry" && reply.isApart) this.keepApart(attempt, limit);
         return this.failureOf(reply, keys);
       }
       if (reply?.type === "badStamp") throw callError("SESSION_EXPIRED", "unknown", target);
       this.checkInDoubt(keys);
       await limit.backOff(reply?.type === "busy" ? "overloaded" : "unavailable", "unknown");
     }
+  }
+
+  /** The limit covers a transaction that waits long for its next attempt, but not a batch's members. */
+  private keepApart({ parts }: Attempt, limit: TimeLimit): void {
+    const [home = 0] = parts?.at(-1) ?? [];
+    limit.needsTwoPhases = true;
+    if (this.apart.has(home)) return;
+    this.apart.add(home);
+    setTimeout(() => this.apart.delete(home), APART_MS).unref();
   }
 
   private checkInDoubt(keys: readonly PlannedKey[]): void {
@@ -484,9 +516,11 @@ export class Coordinator implements Committer {
     }
   }
 
-  private checkCallable([key]: readonly PlannedKey[]): void {
-    const absence = key && this.context.absence(key.route);
-    if (absence !== undefined) throw absence;
+  private checkCallable(keys: readonly PlannedKey[]): void {
+    for (const route of new Set(keys.map((key) => key.route))) {
+      const absence = this.context.absence(route);
+      if (absence !== undefined) throw absence;
+    }
   }
 }
 
@@ -500,6 +534,8 @@ class Attempt {
   readonly votes: { route: number; hash: number; vote: Promise<TransactionReply> }[] = [];
   readonly participants: Participant[] = [];
   terms: RelayedTerms | undefined;
+  /** Set if its decision has the keys of all shards. */
+  parts: DecideRequest["parts"];
   /** Whether a decision was sent and not refused. Only the home shard may abort the attempt then. */
   mayCommit = false;
 
@@ -527,6 +563,7 @@ class Attempt {
   withOptions(group: number, message: PrepareRequest | DecideRequest): KeyedRequest {
     const { reservation, request } = this;
     const isShared = this.commit.isShared === true;
+    for (const [shard] of this.parts ?? []) reservation?.fieldFor(shard, request);
     if (reservation === undefined && !isShared) return message;
     return { ...message, isShared, ...reservation?.fieldFor(group, request) };
   }
@@ -542,6 +579,17 @@ function withFirst(shards: ShardKeys[], group: number | undefined): ShardKeys[] 
   const others = shards.filter((shard) => shard !== first);
   const rankOf = (shard: ShardKeys | undefined) => shard?.keys[0]?.keyspace.rank;
   return rankOf(others.at(-1)) === rankOf(shards.at(-1)) ? [first, ...others] : shards;
+}
+
+/** The index of each key's first result in a request with these keys. */
+function placesIn(keys: readonly PlannedKey[]): (key: PlannedKey) => number {
+  const places = new Map<PlannedKey, number>();
+  let place = 0;
+  for (const key of keys) {
+    places.set(key, place);
+    place += key.operations.length;
+  }
+  return (key) => places.get(key) as number;
 }
 
 function plansOf(keys: readonly PlannedKey[]): ReturnType<PlannedKey["toPlan"]>[] {

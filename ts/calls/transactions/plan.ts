@@ -81,8 +81,11 @@ export interface Commit {
   expectedDuplicates?(): number[] | undefined;
   /** Takes the home shard's correction of them. */
   correctDuplicates?(found: readonly Duplicate[]): void;
-  /** Gives the idempotency keys their operations, once all other results are known. */
-  recordIds?(): void;
+  /**
+   * Gives the idempotency keys their operations, once all other results are known. If the same
+   * request produces those, `placeOf` gives the index of a key's first result in it.
+   */
+  recordIds?(placeOf?: (key: PlannedKey) => number): void;
   /** Asked just before the decision is sent. */
   mayDecide?(): boolean;
 }

@@ -32,6 +32,7 @@ export function isAllowed(given: unknown, caller: Caller): given is TransactionR
         isHome(it.home) &&
         areKeys(it.keys, isMember) &&
         isList(it.participants, isParticipant) &&
+        (it.parts === undefined || (it.participants.length === 0 && areParts(it.parts, it.keys))) &&
         areInsertions(it.gains ?? []) &&
         areTermChanges(it.termChanges ?? [])
       );
@@ -109,7 +110,15 @@ function isMemberPlan(value: unknown): boolean {
   return Array.isArray(value) && isList(value[1], isRange);
 }
 
-function areKeys(value: unknown, isMember: boolean): boolean {
+/** Several distinct shards, which have all the keys between them. */
+function areParts(value: unknown, keys: readonly unknown[]): boolean {
+  if (!isList(value, (part) => isTuple(part, [WORD_END, WORD_END]) && part[1] !== 0)) return false;
+  const counts = new Map(value as [number, number][]);
+  const total = counts.values().reduce((sum, count) => sum + count, 0);
+  return counts.size === value.length && counts.size > 1 && total === keys.length;
+}
+
+function areKeys(value: unknown, isMember: boolean): value is unknown[] {
   return isList(value, (plan) => isPlan(plan, isMember)) && value.length > 0;
 }
 

@@ -5,7 +5,9 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Host } from "../../replica/host/host.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { TransactionPeers } from "../../shard/leader/shard-context.ts";
+import { JointCommits, type JointRequest } from "../../shard/leader/transactions/joint-commits.ts";
 import { LoadedValues } from "../../shard/leader/transactions/loaded-values.ts";
+import type { ShardTransactions } from "../../shard/leader/transactions/shard-transactions.ts";
 import { CheckWindow } from "../../shard/leader/unique/check-window.ts";
 import {
   DONE,
@@ -55,6 +57,7 @@ export class TransactionRouter implements TransactionPeers {
   readonly self: Caller;
   private readonly context: RouterContext;
   private readonly channel: TransactionChannel;
+  private readonly jointCommits: JointCommits;
   /** The searches for leaders that are in flight, by group. A burst shares one. */
   private readonly searches = new Map<number, Promise<number>>();
   private readonly checkWindows = new Map<string, CheckWindow>();
@@ -63,6 +66,7 @@ export class TransactionRouter implements TransactionPeers {
     const { node, incarnation } = context.engine.identity();
     this.self = { node, incarnation, isMember: true };
     this.context = context;
+    this.jointCommits = new JointCommits(context.engine);
     this.channel = new TransactionChannel(
       context.calls,
       (group, request, caller) => this.receive(group, request, caller),
@@ -166,7 +170,26 @@ export class TransactionRouter implements TransactionPeers {
     } catch {
       return ELSEWHERE;
     }
-    return shard.transactions.handle(request, caller);
+    if (request.type !== "decide" || request.parts === undefined)
+      return shard.transactions.handle(request, caller);
+    const shards = this.servedTogether(request.parts, group) ?? [shard.transactions];
+    const raftGroup = this.context.raftGroupOf(group);
+    return this.jointCommits.handle(request as JointRequest, caller, shards, raftGroup);
+  }
+
+  /** The shards of a decision's parts, if this node serves them all in the home shard's Raft group. */
+  private servedTogether(parts: JointRequest["parts"], home: number): ShardTransactions[] | null {
+    const { host } = this.context;
+    const { sharedGroup } = host.replica(home) ?? {};
+    if (sharedGroup === undefined || parts.at(-1)?.[0] !== home) return null;
+    const shards: ShardTransactions[] = [];
+    for (const [shard] of parts) {
+      const replica = host.replica(shard);
+      if (replica?.sharedGroup !== sharedGroup || !replica.leading || !replica.whole) return null;
+      if (!(replica.machine instanceof NativeShard)) return null;
+      shards.push(replica.machine.transactions);
+    }
+    return shards;
   }
 
   /** An intent or a record that names an unknown keyspace could never be resolved. */

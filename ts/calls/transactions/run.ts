@@ -7,10 +7,10 @@ import { type CallOutcome, type ErrorCode, RaftKVError, withoutStack } from "../
 import { within } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX } from "../../base/limits.ts";
-import { resultValue } from "../../replica/host/replica.ts";
-import type { Refusal, Result } from "../../replica/machine/machine.ts";
-import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+
+import { answerValue, type PackedAnswer } from "../../replica/machine/result.ts";
 import type { Operation } from "../../shard/protocol/transaction-messages.ts";
+import type { RecordTemplate } from "../../shard/protocol/transaction-record.ts";
 import { AttemptHistory, type RetryCause } from "./batch-commit.ts";
 import type { CallOrder, Ticket } from "./call-order.ts";
 import type { Coordinator } from "./coordinator.ts";
@@ -80,6 +80,11 @@ export interface TransactionCall {
   /** Set if it adds a job to a queue. */
   readonly job?: PreparedJob | undefined;
 }
+
+/** What an id's record says about the result. The argument is that of `Commit.recordIds`. */
+type RecordedResult = (
+  placeOf?: (key: PlannedKey) => number,
+) => Pick<TransactionRecord, "result"> | Pick<RecordTemplate, "resultPlaces">;
 
 /** The state that the attempts of one transaction share. */
 abstract class TransactionRun {
@@ -234,15 +239,15 @@ abstract class TransactionRun {
   }
 
   /** Adds the id to a commit. It sorts last, so all other results are known when it runs. */
-  protected withId(keys: readonly PlannedKey[], result: () => unknown): Commit {
+  protected withId(keys: readonly PlannedKey[], result: RecordedResult): Commit {
     const { idKey } = this;
     if (idKey === undefined) return { keys };
-    const recordIds = () => {
+    const recordIds: Commit["recordIds"] = (placeOf) => {
       const named = ({ keyspace, key }: PlannedKey) =>
         [keyspace.name, key, keyspace.number] as const;
       const written = keys.filter(mayWrite).map(named);
       const used = written.length > 0 ? { written } : { read: keys.map(named) };
-      const record: TransactionRecord = { checksum: this.checksum(), result: result(), ...used };
+      const record = { checksum: this.checksum(), ...result(placeOf), ...used };
       idKey.operations = [[true, encodeValue(record)]];
     };
     return { keys: [...keys, idKey], recordIds };
@@ -319,8 +324,12 @@ export class AtomicRun extends TransactionRun {
     plan.checkSize();
     const jobs = new CommitJobs(plannedJobs);
     const slots = () => plannedSlots.map((slot) => jobs.locate(slot));
-    const results = () => slots().map(([key, at]) => resultOf(key.results[at] as PackedAnswer));
-    const commit = this.withId(plan.keys, results);
+    const results = () => slots().map(([key, at]) => answerValue(key.results[at] as PackedAnswer));
+    const commit = this.withId(plan.keys, (placeOf) =>
+      placeOf
+        ? { resultPlaces: slots().map(([key, at]) => placeOf(key) + at) }
+        : { result: results() },
+    );
     if (commit.keys.length === 0) return [];
     const history = new AttemptHistory(limit, this.ticket);
     // By then, the commands that were held before it have been sent.
@@ -513,7 +522,7 @@ export class CallbackRun {
         }
         if (planned.operations.length > 0) await this.draftKnownSteps(planned);
         const before = planned.read;
-        const result = resultOf(await this.evaluate(planned, [operation]));
+        const result = answerValue(await this.evaluate(planned, [operation]));
         if (operation[0]) planned.recordCommand(operation);
         try {
           return parseResult(call, result, "not applied");
@@ -714,7 +723,9 @@ export class InteractiveRun extends TransactionRun {
     if (run.isOutdated || isCrowded) return false;
     if (!commits) for (const key of run.plan.keys) key.discardChanges();
     const keys = run.plan.keys.filter(({ read, operations }) => read || operations.length > 0);
-    const commit: Commit = commits ? this.withId(keys, () => outcome.value) : { keys };
+    const commit: Commit = commits
+      ? this.withId(keys, () => ({ result: outcome.value }))
+      : { keys };
     this.ports.replicaSteps().noteCommit(keys);
     try {
       if (!(await this.commitRun(run, commit, new CommitJobs(commits ? run.jobs : []))))
@@ -737,11 +748,7 @@ export class InteractiveRun extends TransactionRun {
     throw withViolatingFunction(errorOf(commit), keys);
   }
 
-  private async commitRun(
-    run: CallbackRun,
-    commit: Commit,
-    jobs: CommitJobs,
-  ): Promise<boolean> {
+  private async commitRun(run: CallbackRun, commit: Commit, jobs: CommitJobs): Promise<boolean> {
     const { queued, isDependent, hasUsedReplica } = run;
     const { keys } = commit;
     if (keys.length === 0) return true;
@@ -794,10 +801,6 @@ function errorOf({ refused }: Commit): RaftKVError | undefined {
 
 function hasCode(error: unknown, code: ErrorCode): boolean {
   return error instanceof RaftKVError && error.code === code;
-}
-
-function resultOf(answer: PackedAnswer): unknown {
-  return resultValue(unpackAnswer(answer) as Exclude<Result, Refusal>);
 }
 
 /** Applies the call's `output` schema, if it has one. */

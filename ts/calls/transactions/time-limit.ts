@@ -21,6 +21,8 @@ const ENDING_MS = 2_500;
 export class TimeLimit {
   /** The number of failed attempts. */
   retries = 0;
+  /** Whether a leader could not commit an attempt in one log entry. */
+  needsTwoPhases = false;
   readonly rank: number = nextRank();
   private readonly since: number;
   private readonly clock: { now(): number };

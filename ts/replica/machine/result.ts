@@ -1,6 +1,6 @@
 /** Converts results to encodable tuples, for snapshots, transfers and replies to other nodes. */
 import { Rows } from "../../base/codec/encoder.ts";
-import { encodePooled } from "../../base/codec/value.ts";
+import { decodeValue, encodePooled } from "../../base/codec/value.ts";
 import type { Result, RetainedResult } from "./machine.ts";
 import { EncodedResult, Refusal, type RefusalCode } from "./machine.ts";
 import { ReceivedThrown, readThrownText, type ThrownText, thrownText } from "./thrown.ts";
@@ -61,6 +61,11 @@ export function packAnswer(
 ): PackedAnswer {
   if (text === undefined || !(result instanceof Refusal)) return packResult(result);
   return [2, result.code, result.message, result.group, text.slice(0, 3), ...text.slice(3)];
+}
+
+/** The value of an answer that is no refusal. */
+export function answerValue(packed: PackedAnswer): unknown {
+  return packed[0] === 1 ? decodeValue(packed[1]) : packed[1];
 }
 
 /** Whether `unpackAnswer` would give a `Refusal`. */

@@ -12,6 +12,7 @@ export const TRANSACTION_STEP = {
   recover: 45,
   resolve: 47,
   forget: 49,
+  joint: 51,
 } as const;
 
 /** Writes the attempt and the numeric fields with which every step starts. */

@@ -18,6 +18,9 @@ export class ControlEntries {
   /** Callbacks that end the pending calls with an unknown outcome. */
   private readonly pending = new Set<() => void>();
 
+  /** The transfer steps that may be in the log, and whose results have yet to arrive. */
+  stepsInFlight = 0;
+
   constructor(context: LeaderContext, queues: KeyQueues, bulk: BulkOperations, clock: ShardClock) {
     this.context = context;
     this.queues = queues;
@@ -52,7 +55,15 @@ export class ControlEntries {
   }
 
   private sendStep(step: StepCommand, onResult: (effect: unknown) => void): void {
-    this.queues.send({ call: null, write: (writer) => writer.addStep(step), onResult });
+    this.stepsInFlight++;
+    this.queues.send({
+      call: null,
+      write: (writer) => writer.addStep(step),
+      onResult: (effect) => {
+        this.stepsInFlight--;
+        onResult(effect);
+      },
+    });
   }
 
   /** Replicates an entry with the current time. Resolves to `false` if it may have been lost. */
@@ -77,5 +88,6 @@ export class ControlEntries {
   giveUp(): void {
     for (const giveUp of this.pending) giveUp();
     this.pending.clear();
+    this.stepsInFlight = 0;
   }
 }

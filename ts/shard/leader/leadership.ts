@@ -274,6 +274,9 @@ export class Leadership {
           work();
           bulk.advance();
         }),
+      tick: () => this.clock.tick(),
+      fail: (error) => this.fail(error),
+      mayBeMoving: () => this.control.stepsInFlight > 0,
       changed: ({ hash }) => subscriptions.changed(hash),
       scheduleDue: (due, isAlarm) => this.scanner.expect(due, isAlarm),
       deliverHookEvents: (index) => shard.observer && this.deliverHookEvents(shard.observer, index),

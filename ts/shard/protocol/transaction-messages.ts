@@ -124,6 +124,11 @@ export interface DecideRequest extends KeyedOptions, RelayedTerms {
   readonly home: Home;
   readonly keys: readonly KeyPlan[];
   readonly participants: readonly Participant[];
+  /**
+   * Set if the keys are on several shards of one Raft group, which then commit in one log entry. Gives
+   * each shard and the number of its keys, in lock order. The last is the home shard.
+   */
+  readonly parts?: readonly (readonly [shard: number, keys: number])[];
 }
 
 /** Removes an intent. Only members may send a commit, or name another node's attempt. */
@@ -196,6 +201,8 @@ export type TransactionReply =
       readonly reason: RetryReason;
       /** With `moved`: a restore blocks one of the keys. */
       readonly isRestoring?: true;
+      /** With `moved`: the leader cannot commit the `parts` together, so they need two-phase commit. */
+      readonly isApart?: true;
       readonly culprits?: readonly Culprit[];
       /** Set if one of the `members` had another outcome than it must. Only refusals are filled in. */
       readonly results?: readonly PackedAnswer[];
@@ -229,6 +236,7 @@ export type TransactionReply =
   /** The request may have taken effect. */
   | { readonly type: "unknown" };
 
+export const APART: TransactionReply = { type: "retry", reason: "moved", isApart: true };
 export const BUSY: TransactionReply = { type: "busy" };
 export const DONE: TransactionReply = { type: "done" };
 export const ELSEWHERE: TransactionReply = { type: "elsewhere", leader: 0 };

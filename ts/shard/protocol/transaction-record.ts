@@ -15,5 +15,11 @@ export interface TransactionRecord {
   readonly read?: readonly RecordedKey[];
 }
 
+/** A record that the leader completes, because the results come from the same request. */
+export interface RecordTemplate extends Omit<TransactionRecord, "result"> {
+  /** The index of each call's result among those of the request. */
+  readonly resultPlaces: readonly number[];
+}
+
 /** The keyspace's number tells it from a later one of the same name. 0.5.0 did not store it. */
 export type RecordedKey = readonly [keyspace: string, key: Key, number?: number | undefined];

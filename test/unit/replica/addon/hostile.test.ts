@@ -21,7 +21,7 @@ const METHODS = [
     "changeMembers",
   ],
   ...["transferLeader", "readIndex", "setRemoteMembers", "giveResults", "listen"],
-  ...["addShard", "removeShard", "bindShard"],
+  ...["addShard", "removeShard", "bindShard", "proposeJoint", "isAttemptOpen"],
   "resolvedAddresses",
   ...["setCluster", "setNodeAddress", "forgetNode", "callNode", "callAddress", "answerCall"],
   "silentNodes",

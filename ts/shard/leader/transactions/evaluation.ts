@@ -5,6 +5,7 @@ import { TRANSACTION_BYTES_MAX } from "../../../base/limits.ts";
 import type { ReplicaContext } from "../../../replica/machine/context.ts";
 import { estimateResultBytes, Refusal, type Result } from "../../../replica/machine/machine.ts";
 import {
+  answerValue,
   isRefusal,
   isSameAnswer,
   type PackedAnswer,
@@ -25,7 +26,10 @@ import {
   retryFor,
   type TransactionReply,
 } from "../../protocol/transaction-messages.ts";
-import { TRANSACTION_IDS_KEYSPACE } from "../../protocol/transaction-record.ts";
+import {
+  type RecordTemplate,
+  TRANSACTION_IDS_KEYSPACE,
+} from "../../protocol/transaction-record.ts";
 import type { TermChange } from "../../protocol/unique-terms.ts";
 import type { QueryExpiry } from "../expiry/expiry.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
@@ -57,9 +61,26 @@ export interface EvaluatorContext {
   readonly time: ReplicaContext;
 }
 
+/** The keys that a request holds on one shard. */
+export interface HeldKeys {
+  readonly evaluator: Evaluator;
+  readonly keys: readonly CachedKey[];
+}
+
+/** The staged keys of one shard. */
+export type StagedKeys = Pick<Evaluation, "keys" | "termChanges" | "bytes">;
+
+/** What runs the operations on a key: its shard's evaluator, with its shard's time and module. */
+interface Scope {
+  readonly evaluator: Evaluator;
+  readonly environment: CommandEnvironment;
+}
+
 /** The staged keys and the results of a request's operations. */
 export class Evaluation {
   readonly keys: StagedKey[] = [];
+  /** One for each key. */
+  readonly scopes: Scope[] = [];
   readonly results: PackedAnswer[] = [];
   /** The approximate size of the changes and results. */
   bytes = 0;
@@ -72,19 +93,28 @@ export class Evaluation {
   readonly firstResults: number[] = [];
   /** In a request with `duplicates`, what its members do to the unique terms of each key. */
   readonly termChanges = new Map<StagedKey, TermChange[]>();
-  readonly environment: CommandEnvironment;
   readonly isClient: boolean;
+  /** Whether the request has `parts`. Its idempotency keys then lack their results. */
+  readonly isJoint: boolean;
   private refusals: Map<string, PackedAnswer> | undefined;
   private lastRefusal: PackedAnswer | undefined;
 
-  constructor(environment: CommandEnvironment, isClient: boolean) {
-    this.environment = environment;
+  constructor(isClient: boolean, isJoint: boolean) {
     this.isClient = isClient;
+    this.isJoint = isJoint;
   }
 
-  /** Gives up changes that were never proposed, so that no large Map has to be decoded again. */
-  discard(): void {
-    for (const key of this.keys) key.discard();
+  /** The keys from index `from` to before `end`. */
+  slice(from: number, end: number): StagedKeys {
+    const keys = this.keys.slice(from, end);
+    const bytes = keys.reduce((sum, key) => sum + key.bytes, 0);
+    if (this.termChanges.size === 0) return { keys, termChanges: this.termChanges, bytes };
+    const own = new Set(keys);
+    return {
+      keys,
+      termChanges: new Map([...this.termChanges].filter(([it]) => own.has(it))),
+      bytes,
+    };
   }
 
   /** The results with only the refusals filled in. */
@@ -113,7 +143,116 @@ export class Evaluation {
   }
 }
 
-/** Runs a request's commands and queries, and converts staged keys to and from drafts. */
+/** Runs a request's commands and queries. `shards` have its held keys, in its order. */
+export function evaluate(
+  request: KeyedRequest,
+  shards: readonly HeldKeys[],
+  isClient: boolean,
+): Evaluation {
+  const evaluation = new Evaluation(isClient, shards.length > 1);
+  const { scopes, keys } = evaluation;
+  const isFinal = request.type !== "dryRun" || request.members !== undefined;
+  const held = shards.flatMap(({ evaluator, keys: own }) => {
+    const scope = { evaluator, environment: evaluator.environment(isFinal) };
+    for (const _ of own) scopes.push(scope);
+    return own;
+  });
+  const evaluatorAt = (at: number) => (scopes[at] as Scope).evaluator;
+  const stage = (cached: CachedKey, at: number) => keys.push(evaluatorAt(at).stage(cached));
+  const unload = (key: StagedKey, at: number) => evaluatorAt(at).unload(key);
+  for (const { evaluator } of shards) evaluator.queues.isRunning = true;
+  try {
+    if (request.members !== undefined && request.isShared === true) {
+      evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
+      held.forEach(stage);
+      evaluation.failure = orUnreadable(() => evaluateMembers(request, evaluation));
+      keys.forEach(unload);
+      return evaluation;
+    }
+    for (const [at, cached] of held.entries()) {
+      stage(cached, at);
+      const plan = request.keys[at] as KeyPlan;
+      evaluation.failure = orUnreadable(() => evaluatorAt(at).evaluateKey(at, plan, evaluation));
+      unload(keys[at] as StagedKey, at);
+      if (evaluation.failure !== null) break;
+    }
+    return evaluation;
+  } finally {
+    for (const { evaluator } of shards) evaluator.queues.isRunning = false;
+  }
+}
+
+/** Runs the transactions of a batch one after the other, and undoes those that are refused. */
+function evaluateMembers(request: KeyedRequest, evaluation: Evaluation): TransactionReply | null {
+  const { keys, scopes, results, isClient } = evaluation;
+  const evaluatorAt = (at: number) => (scopes[at] as Scope).evaluator;
+  const culprits: Culprit[] = [];
+  const used = new Set<number>();
+  for (const [at, plan] of request.keys.entries()) {
+    if (!evaluatorAt(at).resume(keys[at] as StagedKey, plan, isClient)) culprits.push([at]);
+    if (plan[2] !== undefined) used.add(at);
+    evaluation.firstResults.push(results.length);
+    for (const _ of plan[1]) results.push(NO_RESULT);
+  }
+  if (culprits.length > 0) return { type: "retry", reason: "outdated", culprits };
+  let isAsExpected = true;
+  const duplicates = request.duplicates && new Set(request.duplicates);
+  for (const [mustPass, ranges, place] of request.members ?? []) {
+    const savepoints = new Map<number, Savepoint>();
+    const outcome = runMember(request.keys, ranges, savepoints, evaluation);
+    if (outcome !== null && "type" in outcome) return outcome;
+    isAsExpected &&= mustPass !== (outcome !== null);
+    const isKept = outcome === null && duplicates?.has(place) !== true;
+    for (const [at, savepoint] of savepoints) {
+      const [key, evaluator] = [keys[at] as StagedKey, evaluatorAt(at)];
+      if (outcome === null && duplicates) evaluator.recordTerms(evaluation, key, savepoint, place);
+      if (isKept) used.add(at);
+      else evaluator.rollBack(key, savepoint);
+    }
+  }
+  if (request.type === "dryRun") return null;
+  if (!isAsExpected)
+    return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals() };
+  for (const key of keys) evaluation.bytes += key.bytes;
+  if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
+  for (const at of used) evaluatorAt(at).renewTtl(keys[at] as StagedKey);
+  for (const [at, { isWrite }] of keys.entries()) {
+    const failure = isWrite ? evaluatorAt(at).hookBacklogFailure(at) : null;
+    if (failure !== null) return failure;
+  }
+  return null;
+}
+
+/** Returns the operation that was refused, or the failure of the whole request, or `null`. */
+function runMember(
+  plans: readonly KeyPlan[],
+  ranges: readonly OperationRange[],
+  savepoints: Map<number, Savepoint>,
+  evaluation: Evaluation,
+): Culprit | TransactionReply | null {
+  const { keys, scopes, results, firstResults } = evaluation;
+  // Large Maps go late, since undoing a deletion sorts the whole Map. An id needs all other results.
+  const rank = ([at]: OperationRange) =>
+    scopes[at]?.evaluator.hasIds ? 2 : Number(keys[at]?.isChunked);
+  for (const [at, from, end] of ranges.toSorted((a, b) => rank(a) - rank(b))) {
+    const [key, [, operations]] = [keys[at] as StagedKey, plans[at] as KeyPlan];
+    if (!savepoints.has(at)) savepoints.set(at, key.savepoint());
+    for (let index = from; index < end; index++) {
+      if (performance.now() > evaluation.sharedUntil) return TOO_SLOW;
+      const result = (scopes[at] as Scope).evaluator.run(
+        at,
+        operations[index] as Operation,
+        evaluation,
+      );
+      results[(firstResults[at] as number) + index] = evaluation.pack(result);
+      if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
+      if (result instanceof Refusal) return [at, index];
+    }
+  }
+  return null;
+}
+
+/** Runs operations on one shard's keys, and converts staged keys to and from drafts. */
 export class Evaluator {
   private readonly context: EvaluatorContext;
   private readonly queryContext = queryContext(() => this.context.time.now);
@@ -130,46 +269,38 @@ export class Evaluator {
     return observer !== null && observer.observesCommands !== false;
   }
 
-  /** `keys` are the held keys of the request, in its order. */
-  evaluate(request: KeyedRequest, keys: readonly CachedKey[], isClient: boolean): Evaluation {
-    const { shard, queues, runner, time } = this.context;
-    const { isObserved } = this;
-    const isDryRun = request.type === "dryRun";
-    const isFinal = !isDryRun || request.members !== undefined;
-    const environment = { runner, time, expiry: shard.expiry, isObserved, isFinal };
-    const evaluation = new Evaluation(environment, isClient);
-    const stage = (cached: CachedKey) => {
-      evaluation.keys.push(new StagedKey(queues.values.refresh(cached), this.context.unique));
-      return evaluation.keys.length - 1;
-    };
-    const unload = (key: StagedKey) => {
-      key.finish();
-      queues.unloadIfHeavy(key.cached);
-    };
-    if (request.members !== undefined && request.isShared === true) {
-      evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
-      keys.forEach(stage);
-      evaluation.failure = orUnreadable(() => this.evaluateMembers(request, evaluation));
-      evaluation.keys.forEach(unload);
-    } else {
-      for (const cached of keys) {
-        const at = stage(cached);
-        const plan = request.keys[at] as KeyPlan;
-        evaluation.failure = orUnreadable(() => this.evaluateKey(at, plan, evaluation));
-        unload(evaluation.keys[at] as StagedKey);
-        if (evaluation.failure !== null) break;
-      }
-    }
-    return evaluation;
+  get queues(): KeyQueues {
+    return this.context.queues;
   }
 
-  private evaluateKey(at: number, plan: KeyPlan, evaluation: Evaluation): TransactionReply | null {
-    const { environment, isClient } = evaluation;
+  /** Whether the shard stores the idempotency keys of transactions. */
+  get hasIds(): boolean {
+    return this.context.shard.keyspace === TRANSACTION_IDS_KEYSPACE;
+  }
+
+  environment(isFinal: boolean): CommandEnvironment {
+    const { shard, runner, time } = this.context;
+    return { runner, time, expiry: shard.expiry, isObserved: this.isObserved, isFinal };
+  }
+
+  stage(cached: CachedKey): StagedKey {
+    return new StagedKey(this.reload(cached), this.context.unique);
+  }
+
+  unload(key: StagedKey): void {
+    key.finish();
+    this.queues.unloadIfHeavy(key.cached);
+  }
+
+  /** Runs the operations of the key at index `at`, for a request without `members`. */
+  evaluateKey(at: number, plan: KeyPlan, evaluation: Evaluation): TransactionReply | null {
+    const { isClient } = evaluation;
+    const { environment } = evaluation.scopes[at] as Scope;
     const [, operations, encodedDraft] = plan;
     const key = evaluation.keys[at] as StagedKey;
     if (!this.resume(key, plan, isClient)) return retryFor("outdated");
     for (const [index, operation] of operations.entries()) {
-      const result = this.run(key, operation, environment);
+      const result = this.run(at, operation, evaluation);
       if (result instanceof Refusal) {
         // A caller that handles the failure has still read the key.
         const isFirstRead = !environment.isFinal && encodedDraft === undefined;
@@ -185,121 +316,54 @@ export class Evaluator {
     if (!environment.isFinal && operations.length > 0)
       evaluation.drafts.push(this.draftOf(key, isClient));
     else this.renewTtl(key);
-    return environment.isFinal && key.isWrite ? this.hookBacklogFailure() : null;
+    return environment.isFinal && key.isWrite ? this.hookBacklogFailure(at) : null;
   }
 
-  /** Runs the transactions of a batch one after the other, and undoes those that are refused. */
-  private evaluateMembers(request: KeyedRequest, evaluation: Evaluation): TransactionReply | null {
-    const { keys, results, isClient } = evaluation;
-    const culprits: Culprit[] = [];
-    const used = new Set<StagedKey>();
-    for (const [at, plan] of request.keys.entries()) {
-      const key = keys[at] as StagedKey;
-      if (!this.resume(key, plan, isClient)) culprits.push([at]);
-      if (plan[2] !== undefined) used.add(key);
-      evaluation.firstResults.push(results.length);
-      for (const _ of plan[1]) results.push(NO_RESULT);
-    }
-    if (culprits.length > 0) return { type: "retry", reason: "outdated", culprits };
-    let isAsExpected = true;
-    const duplicates = request.duplicates && new Set(request.duplicates);
-    for (const [mustPass, ranges, place] of request.members ?? []) {
-      const savepoints = new Map<StagedKey, Savepoint>();
-      const outcome = this.runMember(request.keys, ranges, savepoints, evaluation);
-      if (outcome !== null && "type" in outcome) return outcome;
-      isAsExpected &&= mustPass !== (outcome !== null);
-      const isKept = outcome === null && duplicates?.has(place) !== true;
-      for (const [key, savepoint] of savepoints) {
-        if (outcome === null && duplicates) this.recordTerms(evaluation, key, savepoint, place);
-        if (isKept) used.add(key);
-        else this.rollBack(key, savepoint);
-      }
-    }
-    if (request.type === "dryRun") return null;
-    if (!isAsExpected)
-      return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals() };
-    for (const key of keys) evaluation.bytes += key.bytes;
-    if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
-    for (const key of used) this.renewTtl(key);
-    return keys.some(({ isWrite }) => isWrite) ? this.hookBacklogFailure() : null;
-  }
-
-  private recordTerms(
-    { termChanges }: Evaluation,
-    key: StagedKey,
-    since: Savepoint,
-    place: number,
-  ): void {
+  recordTerms({ termChanges }: Evaluation, key: StagedKey, since: Savepoint, place: number): void {
     const change = termChangeOf(this.context.unique, key, since, place);
     if (change === null) return;
     termChanges.getOrInsert(key, []).push(change);
   }
 
-  /** Returns the operation that was refused, or the failure of the whole request, or `null`. */
-  private runMember(
-    plans: readonly KeyPlan[],
-    ranges: readonly OperationRange[],
-    savepoints: Map<StagedKey, Savepoint>,
-    evaluation: Evaluation,
-  ): Culprit | TransactionReply | null {
-    const { keys, results, firstResults, environment } = evaluation;
-    // Large Maps go last, since undoing a deletion sorts the whole Map.
-    const rank = ([at]: OperationRange) => Number(keys[at]?.isChunked);
-    for (const [at, from, end] of ranges.toSorted((a, b) => rank(a) - rank(b))) {
-      const [key, [, operations]] = [keys[at] as StagedKey, plans[at] as KeyPlan];
-      if (!savepoints.has(key)) savepoints.set(key, key.savepoint());
-      for (let index = from; index < end; index++) {
-        if (performance.now() > evaluation.sharedUntil) return TOO_SLOW;
-        const result = this.run(key, operations[index] as Operation, environment);
-        results[(firstResults[at] as number) + index] = evaluation.pack(result);
-        if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
-        if (result instanceof Refusal) return [at, index];
-      }
-    }
-    return null;
-  }
-
   /** Continues from the plan's draft, if any. Returns `false` if that is outdated. */
-  private resume(key: StagedKey, [, , encodedDraft]: KeyPlan, isClient: boolean): boolean {
+  resume(key: StagedKey, [, , encodedDraft]: KeyPlan, isClient: boolean): boolean {
     if (encodedDraft === undefined) return true;
     const draft = this.readDraft(key, encodedDraft, isClient);
     if (draft !== null) key.resume(draft);
     return draft !== null;
   }
 
-  private run(key: StagedKey, operation: Operation, given: CommandEnvironment): Result {
-    const [isCommand, argument, isRestore] = operation;
+  run(at: number, [isCommand, argument, isRestore]: Operation, evaluation: Evaluation): Result {
+    const key = evaluation.keys[at] as StagedKey;
     if (isRestore) return key.restore(argument);
+    const { environment } = evaluation.scopes[at] as Scope;
     if (!isCommand)
-      return key.query(argument, this.context.shard, given.runner.module, this.queryContext);
-    return this.idRefusal(key, argument) ?? key.command(argument, given, this.reload);
+      return key.query(argument, this.context.shard, environment.runner.module, this.queryContext);
+    // A known id needs no room, so that a repeated transaction is recognized while the budget is full.
+    if (!this.hasIds || key.version !== 0 || key.isWrite)
+      return key.command(argument, environment, this.reload);
+    const record = evaluation.isJoint ? withResults(argument, evaluation.results) : argument;
+    const refusal = this.queues.ids.admitTransaction(key.bytes + record.length);
+    return refusal ?? key.command(record, environment, this.reload);
   }
 
-  /** A known id passes, so that a repeated transaction is recognized while the budget is full. */
-  private idRefusal(key: StagedKey, record: Uint8Array): Refusal | null {
-    const { shard, queues } = this.context;
-    if (shard.keyspace !== TRANSACTION_IDS_KEYSPACE || key.version !== 0 || key.isWrite)
-      return null;
-    return queues.ids.admitTransaction(key.bytes + record.length);
-  }
-
-  private rollBack(key: StagedKey, savepoint: Savepoint): void {
+  rollBack(key: StagedKey, savepoint: Savepoint): void {
     key.rollBack(savepoint, this.reload);
   }
 
   private readonly reload = (key: CachedKey): CachedKey => this.context.queues.values.refresh(key);
 
   /** Not in a dry run, because a renewal changes the version that its draft relies on. */
-  private renewTtl({ cached, changes }: StagedKey): void {
+  renewTtl({ cached, changes }: StagedKey): void {
     const { shard, queryExpiry, time } = this.context;
     if (shard.expiry?.since === "use" && changes === 0)
       queryExpiry.extendTtl(cached, shard.expiry, time.now);
   }
 
-  private hookBacklogFailure(): TransactionReply | null {
+  hookBacklogFailure(at: number): TransactionReply | null {
     const { shard, queues } = this.context;
     const refusal = shard.observer?.effect === undefined ? null : queues.hookQueue.refusal;
-    return refusal && { type: "failed", answer: packAnswer(refusal) };
+    return refusal && { type: "failed", answer: packAnswer(refusal), culprit: [at] };
   }
 
   private get tag(): string {
@@ -342,9 +406,17 @@ export class Evaluator {
   }
 }
 
-function orUnreadable(evaluate: () => TransactionReply | null): TransactionReply | null {
+/** Completes an encoded `RecordTemplate`. A record that has its result is returned as it is. */
+function withResults(encoded: Uint8Array, results: readonly PackedAnswer[]): Uint8Array {
+  const { resultPlaces, ...record } = decodeValue(encoded) as Partial<RecordTemplate>;
+  if (resultPlaces === undefined) return encoded;
+  const result = resultPlaces.map((place) => answerValue(results[place] ?? NO_RESULT));
+  return encodeValue({ ...record, result });
+}
+
+function orUnreadable(run: () => TransactionReply | null): TransactionReply | null {
   try {
-    return evaluate();
+    return run();
   } catch (thrown) {
     const message = `the transaction cannot be read: ${describeThrown(thrown)}`;
     return { type: "rejected", code: "INVALID_ARGUMENT", message };

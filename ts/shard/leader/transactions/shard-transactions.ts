@@ -41,10 +41,19 @@ import {
   UNKNOWN,
 } from "../../protocol/transaction-messages.ts";
 import type { TransactionPeers } from "../shard-context.ts";
+import type { UniqueTerms } from "../unique/unique-terms.ts";
 import type { BulkOperations } from "../write/bulk-operations.ts";
+import type { ControlSection } from "../write/proposals.ts";
 import type { PutGate } from "../write/put-gate.ts";
 import { CommitRecords } from "./commit-records.ts";
-import { type Evaluation, Evaluator, type EvaluatorContext } from "./evaluation.ts";
+import {
+  type Evaluation,
+  Evaluator,
+  type EvaluatorContext,
+  evaluate,
+  type HeldKeys,
+  type StagedKeys,
+} from "./evaluation.ts";
 import { INHERITED_RECOVERY_DELAY_MS, type Intent, Intents, RECOVERY_DELAY_MS } from "./intents.ts";
 import { KeyHold, KeyLocks } from "./key-locks.ts";
 import { KeyReservations } from "./key-reservations.ts";
@@ -84,6 +93,12 @@ export interface ShardTransactionsContext extends EvaluatorContext {
   hashOf(encoded: Uint8Array): KeyHash | null;
   /** Runs work outside an engine event and proposes its entries. Never throws. */
   run(work: () => void): void;
+  /** Refreshes the time that operations see, as `run` does. */
+  tick(): void;
+  /** Reports an unexpected error and abandons all pending work. */
+  fail(error: unknown): void;
+  /** Whether a transfer step is in flight, which may take keys away from the shard. */
+  mayBeMoving(): boolean;
   /** Reports a key that may have changed. */
   changed(key: CachedKey): void;
   /** Reports a committed expiry or alarm time. 0 means that anything may be due. */
@@ -92,6 +107,22 @@ export interface ShardTransactionsContext extends EvaluatorContext {
   deliverHookEvents(index: number): void;
   /** Returns a key's forwarded commands to their senders, to be retried. */
   returnWaitingCommands(key: CachedKey): void;
+}
+
+/** One shard's part of an attempt that `JointCommits` decides. It has `keys` once they are held. */
+export interface JointPart extends HeldKeys {
+  /** Whether an expiry or alarm has to precede the operations. */
+  isDue(): boolean;
+  /** Takes its share of an evaluation, whether or not that has failed. */
+  evaluated(staged: StagedKeys): void;
+  /** Locks the keys that change, and reserves the unique terms that they insert. */
+  stage(): RelayedTerms;
+  /** Whether an entry that is proposed now finds all keys on the shard. */
+  keepsKeys(): boolean;
+  /** The section that installs the staged keys. The home shard's retains the `results`. */
+  section(results: readonly PackedAnswer[] | null): ControlSection;
+  /** Frees the keys of a part that is not proposed. */
+  leave(): void;
 }
 
 /**
@@ -151,6 +182,25 @@ export class ShardTransactions {
     return this.pending.size === 0 && this.context.queues.held.size === 0;
   }
 
+  /** The shard's id. */
+  get id(): number {
+    return this.context.shard.group;
+  }
+
+  /** The latest time that the shard's leader has used. */
+  get now(): number {
+    return this.context.time.now;
+  }
+
+  get unique(): UniqueTerms {
+    return this.context.unique;
+  }
+
+  /** Whether an entry that the leader has given up on may still change or lock a key. */
+  get hasAbandonedEntries(): boolean {
+    return this.context.queues.inFlight.hasAbandoned;
+  }
+
   /** Whether a snapshot has paused the shard. */
   get isPausedForSnapshot(): boolean {
     return this.pauses.has("backup");
@@ -163,13 +213,85 @@ export class ShardTransactions {
 
   /** Serves a valid request. For a keyed one, the caller must have confirmed leadership. */
   handle(request: CommitRequest, caller: SessionId): Promise<TransactionReply> {
-    if (!this.isLeading) return Promise.resolve(ELSEWHERE);
-    return new Promise((resolve) => {
-      const pending = new PendingRequest(request, caller, resolve);
-      this.pending.add(pending);
-      this.watch();
-      this.later(() => this.start(pending));
-    });
+    return new Promise((resolve) =>
+      this.accept(new PendingRequest(request, caller, resolve), (pending) => this.start(pending)),
+    );
+  }
+
+  /** Answers a decision with `failure`, unless the log shows that it has another outcome. */
+  logRefusal(
+    request: DecideRequest,
+    caller: SessionId,
+    failure: TransactionReply,
+  ): Promise<TransactionReply> {
+    return new Promise((resolve) =>
+      this.accept(new PendingRequest(request, caller, resolve), (it) => this.refuse(it, failure)),
+    );
+  }
+
+  /**
+   * Claims the keys of a joint attempt's part. `onEnd` gets the reason if it fails or leaves, and
+   * `DONE` once it is applied. Neither callback is called before this returns.
+   */
+  join(
+    request: DecideRequest,
+    caller: SessionId,
+    onHeld: () => void,
+    onEnd: (reply: TransactionReply) => void,
+  ): JointPart {
+    const pending = new PendingRequest(request, caller, onEnd);
+
+    this.accept(pending, (it) => this.enqueue(it));
+    const { context, evaluator } = this;
+    let staged: StagedKeys;
+    const part: JointPart & { keys: readonly CachedKey[] } = {
+      evaluator,
+      keys: [],
+      isDue: () => part.keys.some((key) => key.isDue(context.time.now)),
+      evaluated: (own) => {
+        [staged, pending.staged] = [own, own.keys];
+      },
+      stage: () => this.stage(pending, staged),
+      keepsKeys: () =>
+        !context.mayBeMoving() && part.keys.every(({ hash }) => context.shard.owns(hash)),
+      section: (results) => this.jointSection(pending, staged.keys, results),
+      leave: () => this.later(() => this.pending.has(pending) && this.refuse(pending, DONE)),
+    };
+    pending.onHeld = (keys) => {
+      part.keys = keys;
+      onHeld();
+    };
+    return part;
+  }
+
+  /** See `ShardTransactionsContext.tick`. */
+  tick(): void {
+    this.context.tick();
+  }
+
+  /** See `ShardTransactionsContext.fail`. */
+  fail(error: unknown): void {
+    this.context.fail(error);
+  }
+
+  /** See `KeyQueues.awaitsRound`. */
+  awaitsRound(attempts: number, onRound: () => void): boolean {
+    return this.context.queues.awaitsRound(attempts, onRound);
+  }
+
+  /** Hands the sections of joint parts to `proposer`, as the shard's next entry. */
+  writeJoint(sections: readonly ControlSection[], proposer: Pick<NativeEngine, "propose">): void {
+    this.context.queues.sendThrough(proposer, sections);
+  }
+
+  private accept(pending: PendingRequest, start: (pending: PendingRequest) => void): void {
+    if (!this.isLeading) {
+      queueMicrotask(() => pending.reply(ELSEWHERE));
+      return;
+    }
+    this.pending.add(pending);
+    this.watch();
+    this.later(() => start(pending));
   }
 
   /** Refuses prepares and delays handoffs for a while, so that a snapshot can be taken. */
@@ -234,7 +356,7 @@ export class ShardTransactions {
   abandonedEntryApplied(index: number): void {
     if (!this.isLeading) return;
     this.rangeChanged();
-    for (const pending of this.pending) pending.evaluation = null;
+    for (const pending of this.pending) pending.staged = [];
     const { held, values } = this.context.queues;
     for (const key of held) {
       key.invalidate();
@@ -464,7 +586,7 @@ export class ShardTransactions {
   private evaluate(pending: PendingRequest): void {
     const { hold, caller } = pending;
     if (hold === null || pending.isStaged || !this.pending.has(pending)) return;
-    const { queues, time, shard, unique } = this.context;
+    const { queues, time, shard } = this.context;
     if (hold.isTooHeavy) {
       this.refuse(pending, tooHeavy(queues.heldBytesMax));
       return;
@@ -487,44 +609,45 @@ export class ShardTransactions {
       this.enqueue(pending);
       return;
     }
-    const evaluation = queues.runExclusively(() =>
-      this.evaluator.evaluate(request, hold.keys, isClientNode(caller.node)),
-    );
-    pending.evaluation = evaluation;
-    const { failure, results, drafts, keys, bytes } = evaluation;
+    if (pending.onHeld !== null) {
+      pending.isStaged = true;
+      pending.onHeld(hold.keys);
+      return;
+    }
+    const held = [{ evaluator: this.evaluator, keys: hold.keys }];
+    const evaluation = evaluate(request, held, isClientNode(caller.node));
+    const { failure, results, drafts, bytes } = evaluation;
+    pending.staged = evaluation.keys;
     if (request.type === "dryRun") this.keepReserved(pending);
     if (failure !== null) this.refuse(pending, failure);
     else if (request.type === "dryRun")
       this.finish(pending, { type: "done", results, drafts, bytes });
-    else if (unique.mustAnnounce) {
-      void unique.announce();
-      this.refuse(pending, retryFor("moved"));
-    } else {
-      pending.bytes = bytes;
-      this.proposedBytes += bytes;
-      for (const key of keys) if (key.changes > 0) this.locks.lock(key.cached);
-      this.stage(pending, request, evaluation);
+    else if (this.announcesFirst()) this.refuse(pending, retryFor("moved"));
+    else if (request.type === "prepare")
+      this.prepare(pending, request, evaluation, this.stage(pending, evaluation));
+    else {
+      // Only the home shard knows which terms the other shards' keys give up, so it checks them all.
+      const own = [this.stage(pending, evaluation)];
+      const check = checkTerms(this.unique, pending.attemptName, own, request, evaluation);
+      this.afterCheck(pending, check, () => this.decide(pending, request, evaluation));
     }
   }
 
-  /**
-   * Reserves the unique terms that the request inserts, and logs it. The home shard first checks
-   * the terms of all shards, because only then is it known which terms the other keys give up.
-   */
-  private stage(
-    pending: PendingRequest,
-    request: PrepareRequest | DecideRequest,
-    evaluation: Evaluation,
-  ): void {
-    const { unique } = this.context;
-    const writer = attemptName(attemptOf(pending.caller, request.request));
+  /** Whether the shard must announce a conversion before it writes. If so, it begins to. */
+  announcesFirst(): boolean {
+    const { mustAnnounce } = this.unique;
+    if (mustAnnounce) void this.unique.announce();
+    return mustAnnounce;
+  }
+
+  /** Locks the keys that change, and reserves the unique terms that they insert. */
+  private stage(pending: PendingRequest, staged: StagedKeys): RelayedTerms {
+    const { attemptName: writer, hold, request } = pending;
     pending.isStaged = true;
-    const own = reserveTerms(unique, writer, pending.hold as KeyHold, evaluation, request);
-    if (request.type === "prepare") this.prepare(pending, request, evaluation, own);
-    else {
-      const check = checkTerms(unique, writer, own, request, evaluation);
-      this.afterCheck(pending, check, () => this.decide(pending, request, evaluation));
-    }
+    pending.bytes = staged.bytes;
+    this.proposedBytes += staged.bytes;
+    for (const key of staged.keys) if (key.changes > 0) this.locks.lock(key.cached);
+    return reserveTerms(this.unique, writer, hold as KeyHold, staged, request as KeyedRequest);
   }
 
   /** Calls `proceed` if the terms are free. After contention, the coordinator backs off and retries. */
@@ -561,14 +684,16 @@ export class ShardTransactions {
   private refuse(pending: PendingRequest, failure: TransactionReply): void {
     this.unthrottle(pending);
     this.releaseKeys(pending);
-    if (pending.request.type === "decide") this.decide(pending, pending.request, null, failure);
+    const { request, onHeld } = pending;
+    if (request.type === "decide" && onHeld === null) this.decide(pending, request, null, failure);
     else this.finish(pending, failure);
   }
 
   private releaseKeys(pending: PendingRequest): void {
-    const { hold, evaluation, isProposed } = pending;
-    pending.hold = pending.evaluation = null;
-    if (!isProposed) evaluation?.discard();
+    const { hold, staged, isProposed } = pending;
+    [pending.hold, pending.staged] = [null, []];
+    // No large Map has to be decoded again then.
+    if (!isProposed) for (const key of staged) key.discard();
     if (hold !== null) this.locks.release(hold);
   }
 
@@ -615,16 +740,10 @@ export class ShardTransactions {
     evaluation: Evaluation | null,
     failure: TransactionReply = retryFor("outdated"),
   ): void {
-    const { participants, acknowledged, home } = request;
+    const { participants } = request;
     const { keys: staged = [], results = [], bytes = 0 } = evaluation ?? {};
     const attempt = attemptOf(pending.caller, request.request);
-    const write = (w: Writer, writer: EntryWriter) => {
-      writeStepHead(w, attempt, home[1], home[2], acknowledged);
-      writeSizedValue(w, results);
-      if (participants.length === 0) writeByte(w, 0);
-      else writeSizedValue(w, participants);
-      for (const key of staged) key.write(writer);
-    };
+    const write = decisionWriter(attempt, request, results, staged);
     this.propose(pending, TRANSACTION_STEP.decide, write, staged.length > 0, (verdict, index) => {
       if (verdict.verdict !== "applied") return this.finish(pending, replyTo(verdict, failure));
       if (participants.length > 0) this.records.add({ attempt, participants });
@@ -714,25 +833,58 @@ export class ShardTransactions {
   private propose(
     pending: PendingRequest | undefined,
     kind: number,
-    write: (w: Writer, writer: EntryWriter) => void,
+    write: StepWriter,
     mayInstall: boolean,
     onVerdict: (verdict: Verdict, index: number) => void,
   ): void {
     const { queues } = this.context;
+    const section = this.section(pending, kind, write, onVerdict);
+    // Hook events are read back by log index, so they cannot share an entry with those of commands.
+    if (mayInstall && this.evaluator.isObserved) queues.sendAlone(section);
+    else queues.batch(section);
+  }
+
+  private section(
+    pending: PendingRequest | undefined,
+    kind: number,
+    write: StepWriter,
+    onVerdict: (verdict: Verdict, index: number) => void,
+  ): ControlSection {
     if (pending !== undefined) pending.isProposed = true;
     this.steps++;
-    const section = {
+    return {
       call: null,
-      write: (writer: EntryWriter) => writer.addSection(kind, write),
-      onResult: (effect: unknown, index: number) => {
+      write: (writer) => writer.addSection(kind, write),
+      onResult: (effect, index) => {
         this.steps--;
         onVerdict(effect as Verdict, index);
         this.checkPauses();
       },
     };
-    // Hook events are read back by log index, so they cannot share an entry with those of commands.
-    if (mayInstall && this.evaluator.isObserved) queues.sendAlone(section);
-    else queues.batch(section);
+  }
+
+  private jointSection(
+    pending: PendingRequest,
+    staged: readonly StagedKey[],
+    results: readonly PackedAnswer[] | null,
+  ): ControlSection {
+    const request = pending.request as DecideRequest;
+    const write = decisionWriter(
+      attemptOf(pending.caller, request.request),
+      request,
+      results,
+      staged,
+    );
+    return this.section(pending, TRANSACTION_STEP.joint, write, (verdict, index) => {
+      if (verdict.verdict !== "applied")
+        throw new Error(
+          `shard ${this.id} has refused its part of the transaction at index ${index}`,
+        );
+      const hold = pending.hold as KeyHold;
+      pending.hold = null;
+      this.installed(hold, staged, verdict.since, index);
+      this.finish(pending, DONE);
+    });
   }
 
   private beginPause(kind: PauseKind, milliseconds: number): Pause {
@@ -824,7 +976,9 @@ class PendingRequest {
   reply: (reply: TransactionReply) => void;
   hold: KeyHold | null = null;
   /** Its operations' effects on the held keys, as long as the committed values are as it found them. */
-  evaluation: Evaluation | null = null;
+  staged: readonly StagedKey[] = [];
+  /** Set for a part of a joint attempt, which is evaluated and logged together with the others. */
+  onHeld: ((keys: readonly CachedKey[]) => void) | null = null;
   /** Whether its operations have run, and it keeps its keys until it is proposed or refused. */
   isStaged = false;
   /** Whether its section may be in the log. */
@@ -840,6 +994,30 @@ class PendingRequest {
     this.reservation =
       reservation === undefined ? undefined : attemptName(attemptOf(caller, reservation));
   }
+
+  /** The name of a prepare's or decision's attempt. */
+  get attemptName(): string {
+    return attemptName(attemptOf(this.caller, (this.request as DecideRequest).request));
+  }
+}
+
+type StepWriter = (w: Writer, writer: EntryWriter) => void;
+
+/** Writes a decision or, with `null` as its `results`, a joint part on another than the home shard. */
+function decisionWriter(
+  attempt: AttemptId,
+  { home, acknowledged, participants }: DecideRequest,
+  results: readonly PackedAnswer[] | null,
+  staged: readonly StagedKey[],
+): StepWriter {
+  return (w, writer) => {
+    writeStepHead(w, attempt, home[1], home[2], acknowledged);
+    if (results === null) writeByte(w, 0);
+    else writeSizedValue(w, results);
+    if (participants.length === 0) writeByte(w, 0);
+    else writeSizedValue(w, participants);
+    for (const key of staged) key.write(writer);
+  };
 }
 
 function attemptOf({ node, incarnation }: SessionId, request: number): AttemptId {

@@ -17,7 +17,7 @@ import {
   uniqueViolation,
 } from "../../protocol/unique-terms.ts";
 import type { UniqueTerms } from "../unique/unique-terms.ts";
-import type { Evaluation } from "./evaluation.ts";
+import type { Evaluation, StagedKeys } from "./evaluation.ts";
 import type { KeyHold } from "./key-locks.ts";
 import { findDuplicates } from "./term-changes.ts";
 
@@ -39,7 +39,7 @@ export function reserveTerms(
   unique: UniqueTerms,
   writer: string,
   hold: KeyHold,
-  { keys, termChanges }: Evaluation,
+  { keys, termChanges }: StagedKeys,
   { isShared = false, duplicates }: KeyedRequest,
 ): RelayedTerms {
   if (!unique.isAny) return NO_TERMS;
@@ -67,22 +67,24 @@ export function reserveTerms(
 }
 
 /**
- * Checks a shard's own terms and those that the request relays. Returns `null` if there are none.
+ * Checks the terms of the shards that this leader decides for, and those that the request relays. Returns `null` if there are none.
  * Otherwise it probes once, and resolves to the attempt's failure, or to `null` if it may be logged.
  */
 export function checkTerms(
   unique: Pick<UniqueTerms, "probe" | "blockedAmong">,
   writer: string,
-  own: RelayedTerms,
+  own: readonly RelayedTerms[],
   request: KeyedRequest & RelayedTerms,
   evaluation: Evaluation,
 ): Promise<TransactionReply | null> | null {
   const { duplicates: expected } = request;
-  if (own === NO_TERMS && request.gains === undefined && !expected?.length) return null;
-  const insertions = [...(own.gains ?? []), ...(request.gains ?? [])];
+  const hasOwn = own.some((it) => it !== NO_TERMS);
+  if (!hasOwn && request.gains === undefined && !expected?.length) return null;
+  const all = [...own, request];
+  const insertions = all.flatMap(({ gains = [] }) => gains);
   const judge = (taken: readonly TermInsertion[]): TransactionReply | undefined => {
     if (expected === undefined) return taken[0] && violationBy(taken[0]);
-    const changes = [...(own.termChanges ?? []), ...(request.termChanges ?? [])];
+    const changes = all.flatMap(({ termChanges = [] }) => termChanges);
     const duplicates = findDuplicates(changes, taken);
     if (duplicates.map(([place]) => place).join() === expected.join()) return undefined;
     return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals(), duplicates };

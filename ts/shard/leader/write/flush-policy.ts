@@ -48,9 +48,9 @@ export class FlushPolicy {
   }
 
   /** Whether to propose at the end of the turn, instead of in the engine's next round. */
-  mayPropose(): boolean {
+  mayPropose(otherWrites = 0): boolean {
     // A hot key's queue counts only in part, or a few other commands would seem a full batch.
-    const commands = this.executed + Math.min(this.blocked, this.executed);
+    const commands = otherWrites + this.executed + Math.min(this.blocked, this.executed);
     return this.engine.mayPropose(this.group, commands);
   }
 

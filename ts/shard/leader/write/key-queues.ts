@@ -154,6 +154,7 @@ export class KeyQueues {
   readonly inFlight: InFlightEntries = new InFlightEntries();
   /** Whether the engine has released the batches, which then wait only for the end of the turn. */
   private isRoundDue = false;
+  private onRound: (() => void) | null = null;
   private readonly roundBatcher = new Batcher(() => this.joinRound());
   private readonly policy: FlushPolicy;
   private readonly executor: Executor;
@@ -216,6 +217,11 @@ export class KeyQueues {
   /** Whether application code is running. */
   get isRunning(): boolean {
     return this.executor.isRunning;
+  }
+
+  /** Set while it runs outside a batch. Commands that it sends wait until it has returned. */
+  set isRunning(isRunning: boolean) {
+    this.executor.isRunning = isRunning;
   }
 
   /** Runs a command now, or queues it on its key. */
@@ -287,16 +293,6 @@ export class KeyQueues {
       this.held.delete(key);
       key.overtaken = null;
       this.resumeKey(key, NO_CALLS);
-    }
-  }
-
-  /** Runs application code outside a batch. Commands that it sends wait until it has returned. */
-  runExclusively<T>(work: () => T): T {
-    this.executor.isRunning = true;
-    try {
-      return work();
-    } finally {
-      this.executor.isRunning = false;
     }
   }
 
@@ -383,6 +379,27 @@ export class KeyQueues {
   sendAlone(part: ControlSection): void {
     this.flush();
     this.write([part], 0);
+  }
+
+  /** Hands `sections` as one entry to `proposer`, after proposing all that is pending. */
+  sendThrough(proposer: Pick<NativeEngine, "propose">, sections: readonly ControlSection[]): void {
+    this.flush();
+    this.write(sections, 0, Number.POSITIVE_INFINITY, MUTATION_BYTES_MAX, proposer);
+  }
+
+  /**
+   * Asks the batching rule about `writes` that are not queued here. Returns whether they have to
+   * wait, and then calls `onRound` when this shard's next round begins.
+   */
+  awaitsRound(writes: number, onRound: () => void): boolean {
+    const waits = this.isRoundDue || !this.policy.mayPropose(writes);
+    this.onRound = waits ? onRound : null;
+    return waits;
+  }
+
+  private roundBegins(): void {
+    this.onRound?.();
+    this.onRound = null;
   }
 
   /** Whether to flush before the turn ends. */
@@ -515,6 +532,7 @@ export class KeyQueues {
 
   private joinRound(): void {
     this.isRoundDue = false;
+    this.roundBegins();
     try {
       this.flush();
     } catch (error) {
@@ -620,6 +638,7 @@ export class KeyQueues {
     this.policy.restart();
     this.policy.blocked = 0;
     this.mark.clear();
+    this.roundBegins();
   }
 
   /** Completes an accepted batch and returns the shard's new change count. */
@@ -706,6 +725,7 @@ export class KeyQueues {
     from: number,
     bytesMax: number = ENTRY_BYTES_MAX,
     mutationBytesMax: number = MUTATION_BYTES_MAX,
+    proposer: Pick<NativeEngine, "propose"> = this.context.engine,
   ): number {
     const { engine, group, node, time } = this.context;
     const writer = EntryWriter.take();
@@ -727,8 +747,9 @@ export class KeyQueues {
     this.admission.proposed(writer.length, end - from);
     const { length } = writer;
     writer.proposeLeadingFragments(engine, group, () => this.inFlight.add([], 0, 0));
+    this.roundBegins();
     writer.propose(
-      engine,
+      proposer,
       group,
       this.inFlight.add(written, first, length),
       encodeReplies(written),

@@ -219,6 +219,11 @@ export class InFlightEntries {
     return this.answered < this.last;
   }
 
+  /** Whether an abandoned proposal may still be applied. */
+  get hasAbandoned(): boolean {
+    return this.answered + this.entries.length < this.last;
+  }
+
   /** Whether a proposal is in flight and not abandoned. */
   has(number: number): boolean {
     return this.placeOf(number) >= 0;
