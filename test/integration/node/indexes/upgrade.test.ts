@@ -221,7 +221,7 @@ it("indexes a field that upgrade derives from what a command has written", async
   await expect(accounts.at("b").rename("ADA")).rejects.toMatchObject({ code: "UNIQUE_VIOLATION" });
 });
 
-it("converts what a transaction wrote under the former release", async () => {
+it("repeats a callback that wrote under the former release", async () => {
   const node = await openNode();
   await node.kv.openKeyspace("users", New);
   const old = await node.kv.openKeyspace("users", Old);
@@ -231,6 +231,32 @@ it("converts what a transaction wrote under the former release", async () => {
     if (runs++ === 0) await node.kv.openKeyspace("users", New);
   });
   const users = await node.kv.openKeyspace("users", New);
+  expect([runs, (await users.index("email").get("ada@"))?.key]).toEqual([2, "ada"]);
+});
+
+it("converts a transaction's draft if only a helper of upgrade has changed", async () => {
+  const release = (emailOf: (address: string) => string) =>
+    defineModel({
+      initial: () => ({ address: "", email: "" }),
+      upgrade: (user: { address: string }) => ({ ...user, email: emailOf(user.address) }),
+      commands: {
+        move(user, address: string) {
+          user.address = address;
+        },
+      },
+      indexes: { email: { fields: ["email"], unique: true } },
+    });
+  const [before, after] = [release(String), release((address) => address.toLowerCase())];
+  const { kv } = await openNode();
+  const users = await kv.openKeyspace("users", before);
+  let runs = 0;
+  await kv.transaction(async (tx) => {
+    await tx.at(users, "ada").move("ADA@");
+    if (runs++ > 0) return;
+    await kv.openKeyspace("users", after);
+    // The shard must have converted its stored values, or that would also fix this one.
+    await users.index("email").get("ada@");
+  });
   expect([runs, (await users.index("email").get("ada@"))?.key]).toEqual([1, "ada"]);
 });
 
