@@ -42,7 +42,8 @@ export interface RunResult {
 const NOTHING = new Uint8Array(0);
 const OUTCOMES = Object.keys(RUN_OUTCOME) as (keyof typeof RUN_OUTCOME)[];
 
-interface ProposedPart {
+/** One shard's part of a log entry. */
+export interface ProposedPart {
   readonly id: number;
   readonly number: number;
   readonly body: Uint8Array;
@@ -111,9 +112,9 @@ export class NativeShardEngine extends EngineCore {
     byteLength: number,
     replies?: Uint8Array | null,
   ): void {
-    this.proposeParts([
-      { id, number, body: entry.slice(0, byteLength), replies: replies ?? NOTHING },
-    ]);
+    // The caller reuses its buffers.
+    const body = Uint8Array.from(entry.subarray(0, byteLength));
+    this.proposeParts([{ id, number, body, replies: replies ? Buffer.from(replies) : NOTHING }]);
   }
 
   proposeJoint(
@@ -126,7 +127,7 @@ export class NativeShardEngine extends EngineCore {
     );
   }
 
-  private proposeParts(parts: readonly ProposedPart[]): void {
+  protected proposeParts(parts: readonly ProposedPart[]): void {
     const shards = parts.map(({ id }) => this.shards.get(id));
     const open = this.openOf(parts[0]!.id);
     const group = this.world.groups.get(shards[0]?.group ?? parts[0]!.id);

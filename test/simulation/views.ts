@@ -6,7 +6,7 @@ import {
   type StandaloneShard,
 } from "../../ts/replica/addon/standalone-shard.ts";
 import type { ShardView } from "../../ts/shard/leader/read/read-view.ts";
-import { NativeShardEngine } from "./native-shard-engine.ts";
+import { NativeShardEngine, type ProposedPart } from "./native-shard-engine.ts";
 import { nativeSettings } from "./open-shard.ts";
 
 /** A copy of a replica's Rust state. The real engine shares that state instead of copying it. */
@@ -30,14 +30,11 @@ function shardOf(view: ShardView): StandaloneShard {
   return shard;
 }
 
-/** Entries that wait for the end of a hold. */
-interface Hold {
-  readonly proposals: Parameters<NativeShardEngine["propose"]>[];
-}
-
 /** Pins what the replicas have applied, which may lag their logs, and holds back proposals. */
 export class ViewEngine extends NativeShardEngine {
-  private readonly holds = new Map<number, Hold>();
+  private readonly holds = new Map<number, object>();
+  /** The entries that are held back, oldest first. */
+  private readonly waiting: (readonly ProposedPart[])[] = [];
 
   pinShards(groups: readonly number[]): ShardView[] | null {
     const views: ShardView[] = [];
@@ -55,11 +52,11 @@ export class ViewEngine extends NativeShardEngine {
   /** A new hold replaces the group's previous one, and ends by itself. */
   holdProposals(groups: readonly number[], milliseconds: number): void {
     for (const group of groups) {
-      const hold = { proposals: this.holds.get(group)?.proposals ?? [] };
+      const hold = {};
       const end = () => {
         if (this.holds.get(group) !== hold) return;
         this.holds.delete(group);
-        for (const proposal of hold.proposals) super.propose(...proposal);
+        for (const parts of this.waiting.splice(0)) this.proposeUnlessHeld(parts);
       };
       this.holds.set(group, hold);
       if (milliseconds === 0) end();
@@ -67,15 +64,15 @@ export class ViewEngine extends NativeShardEngine {
     }
   }
 
-  override propose(...proposal: Parameters<NativeShardEngine["propose"]>): void {
-    const [group, number, entry, byteLength, replies] = proposal;
-    const hold = this.holds.get(group);
-    if (hold === undefined) super.propose(...proposal);
-    else {
-      // The caller reuses its buffers.
-      const copy = Uint8Array.from(entry.subarray(0, byteLength));
-      hold.proposals.push([group, number, copy, byteLength, replies ? Buffer.from(replies) : null]);
-    }
+  protected override proposeParts(parts: readonly ProposedPart[]): void {
+    this.proposeUnlessHeld(parts);
+  }
+
+  /** An entry waits if one of its shards is held, or has an earlier entry that waits. */
+  private proposeUnlessHeld(parts: readonly ProposedPart[]): void {
+    const blocked = new Set([...this.holds.keys(), ...this.waiting.flat().map(({ id }) => id)]);
+    if (parts.some(({ id }) => blocked.has(id))) this.waiting.push(parts);
+    else super.proposeParts(parts);
   }
 
   async bytesRetained(view: ShardView): Promise<number> {

@@ -17,7 +17,7 @@ import { event, long } from "../../unit/replica/host/support.ts";
 import { SimulatedEngine } from "../engine.ts";
 import { recordsOf, type SubmittedRecord } from "../frames.ts";
 import type { Outcome } from "../group.ts";
-import type { RunResult } from "../native-shard-engine.ts";
+import type { ProposedPart, RunResult } from "../native-shard-engine.ts";
 import type { OpenShard } from "../open-shard.ts";
 
 const PUT_SECTION = 65;
@@ -106,18 +106,11 @@ export class PutEngine extends SimulatedEngine {
     this.advance(group, sender);
   }
 
-  override propose(
-    group: number,
-    number: number,
-    entry: Uint8Array,
-    length: number,
-    replies?: Uint8Array | null,
-  ): void {
-    const [{ time }, copy] = [this.world, entry.slice(0, length)];
+  protected override proposeParts(parts: readonly ProposedPart[]): void {
+    const { time } = this.world;
     const due = time.now + time.between(ROUND_WAIT_MS_MAX, ENTRY_WAIT_MS_MAX);
     this.proposedAt = Math.max(due, this.proposedAt + 0.001);
-    const propose = () => super.propose(group, number, copy, length, replies);
-    time.schedule(this.owner, this.proposedAt - time.now, propose);
+    time.schedule(this.owner, this.proposedAt - time.now, () => super.proposeParts(parts));
   }
 
   /** A put that arrives during this wait pauses puts, so that none could overtake the result. */
