@@ -57,8 +57,8 @@ async function openShop(memberCount: number) {
 }
 
 /** Reads the first value of each store as a backup or an export does. */
-function scan(node: RaftKVNode): Promise<unknown[]> {
-  const keyspaces = NAMES.map((name) => ({ name }));
+function scan(node: RaftKVNode, names = NAMES): Promise<unknown[]> {
+  const keyspaces = names.map((name) => ({ name }));
   const source = new ClusterSource(lifecycleOf(node).adminPorts());
   return withSnapshot(source, { keyspaces }, (snapshot) =>
     Promise.all(
@@ -135,6 +135,28 @@ it.each(["snapshot read", "scan"])(
     expect(waits().pauses).toBeGreaterThanOrEqual(2);
   },
 );
+
+it("snapshots within and across groups have whole transactions of one group", async () => {
+  const { node, kv, orders, payments, openApart, waits, transact, read } = await openShop(3);
+  const apart = await openApart();
+  await transact(orders, payments);
+  let isWriting = true;
+  const writers = Array.from({ length: 4 }, async () => {
+    while (isWriting) await transact(orders, payments);
+  });
+  const expectWhole = ([order, payment]: unknown[]) => expect(order).toBe(payment);
+  try {
+    for (let round = 0; round < 10; round++)
+      for (const it of [read, () => scan(node)]) expectWhole(await it());
+    expect(waits()).toEqual({ pauses: 0, holds: 0 });
+    expectWhole(await scan(node, [...NAMES, "shipments"]));
+    // The hold on one of its shards stops a transaction's whole entry, or every attempt would fail.
+    for (const store of [orders, payments]) await kv.snapshot([store, apart], () => undefined);
+  } finally {
+    isWriting = false;
+    await Promise.all(writers);
+  }
+});
 
 it("a scan is reopened if an entry is applied after it", async () => {
   const { node, orders, payments, waits } = await openShop(1);
