@@ -115,7 +115,7 @@ it("cancels jobs that have not started, in the head, the archive and the inbox",
   }));
   const [inbox] = await kv
     .atomic()
-    .command(...queue.addCommand(DATA))
+    .command(...queue.addCommand(DATA, { id: "inbox" }))
     .commit();
   const cancelled = [...ids.filter((_, at) => at % 7 < 2), inbox as string];
   const results = await Promise.all(
@@ -260,7 +260,7 @@ it("drains the head, the archive and the inbox, and leaves other jobs alone", as
   const waiters = ["j0", "j1199"].map((id) => queue.waitForResult(id).catch((error) => error));
   await kv
     .atomic()
-    .command(...queue.addCommand(DATA))
+    .command(...queue.addCommand(DATA, { id: "inbox" }))
     .commit();
   void queue.add("not awaited");
   expect(await Promise.all([queue.drain(), queue.drain()])).toEqual([1_802, 0]);

@@ -132,7 +132,7 @@ it("counts each job once while it moves from its transaction into the queue", as
   const mails = await openQueue<number>("mails", { kv: store.kv });
   for (const round of range(1, 21)) {
     const operation = store.atomic();
-    for (const job of range(0, 5)) operation.enqueue(mails, job);
+    for (const job of range(0, 5)) operation.enqueue(mails, job, { id: `${round}-${job}` });
     await operation.commit();
     let isMoved = false;
     const moving = mails.get("none").finally(() => {
