@@ -4,10 +4,11 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft_kv_engine::{Damaged, Engine, EngineError, EngineOptions, ReadLeaseMemory};
+use tokio::time::Instant;
 
 use crate::support::cluster::{Cluster, GROUP, until};
 use crate::support::shard::{descriptor, entry, has, write_to};
