@@ -9,7 +9,7 @@
  * (all workloads), `turnover` (nodes join and leave in waves),
  * `churn` (short-lived nodes), `eviction` (sessions are evicted before retries), `transactions`,
  * `puts`, `indexes` (races for unique terms), `snapshots` (snapshot reads), `sharing` (shards
- * enter and leave shared groups) and `backlog` (a busy queue and a hot key).
+ * enter and leave shared groups, under transactions) and `backlog` (a busy queue and a hot key).
  */
 
 import { availableParallelism } from "node:os";

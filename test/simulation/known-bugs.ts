@@ -508,12 +508,39 @@ const SHARING_BUGS: readonly KnownBug[] = [
   },
 ];
 
+/** Each part gets an entry of its own, a moment after the one before. */
+function proposeApart(
+  this: NativeShardEngine,
+  ids: number[],
+  numbers: number[],
+  entries: Uint8Array[],
+): void {
+  for (const [at, entry] of entries.entries()) {
+    const propose = () => this.propose(ids[at]!, numbers[at]!, entry, entry.length);
+    this.world.time.schedule(this.owner, 2 * at, propose);
+  }
+}
+
+const LEDGER_BUGS: readonly KnownBug[] = [
+  {
+    name: "a transaction's parts are separate entries",
+    inject: () => patch(NativeShardEngine.prototype, "proposeJoint", () => proposeApart),
+    violation: /holds half of t\d+/,
+  },
+  {
+    name: "a transaction within a group is logged although its attempt has an outcome",
+    inject: () => patch(NativeShardEngine.prototype, "isAttemptOpen", () => () => true),
+    violation: /applied twice|wrongly reported|in place of t\d+/,
+  },
+];
+
 export const KNOWN_BUGS: readonly KnownBug[] = [
   ...NATIVE_SHARD_BUGS,
   ...TASK_BUGS,
   ...TRANSACTION_BUGS.map((bug) => ({ ...bug, tasks: ["transactions"] as const })),
   ...SNAPSHOT_BUGS.map((bug) => ({ ...bug, tasks: ["snapshots"] as const })),
   ...SHARING_BUGS.map((bug) => ({ ...bug, tasks: ["sharing"] as const })),
+  ...LEDGER_BUGS.map((bug) => ({ ...bug, duration: 6_000, tasks: ["ledger"] as const })),
   ...COMMAND_LOG_BUGS.map((bug) => ({ ...bug, tasks: ["groups"] as const })),
   {
     name: "a lock is renewed only locally",

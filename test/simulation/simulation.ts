@@ -143,7 +143,8 @@ class Simulation {
       this.time,
       options.tasks?.includes("ledger") && seed % 2 === 1 ? PutEngine : undefined,
     );
-    this.world.isSharing = options.tasks?.includes("sharing") || seed % 4 >= 2;
+    this.world.isSharing =
+      options.tasks?.some((it) => it === "sharing" || it === "ledger") || seed % 4 >= 2;
     this.progress = new ProgressChecker(this.time);
     this.world.chaos.keepsOrder = options.keepsOrder ?? true;
     this.calls = new Calls(this.time);

@@ -18,7 +18,7 @@ export type TaskKind =
   | "indexes"
   | "snapshots"
   | "sharing"
-  /** Needs "sharing". */
+  /** Its shards split and move only together with "sharing". */
   | "ledger"
   | "backlog";
 

@@ -122,7 +122,7 @@ export class BackgroundTasks {
       ledger: hasLedger
         ? [
             ...this.transactions.acrossGroups(),
-            ...this.tenants!.reshaping([...LEDGER_KEYSPACES, TRANSACTION_IDS_KEYSPACE]),
+            ...(this.tenants?.reshaping([...LEDGER_KEYSPACES, TRANSACTION_IDS_KEYSPACE]) ?? []),
           ]
         : [],
     };
