@@ -4,6 +4,7 @@ import { Coordinator } from "../../../ts/calls/transactions/coordinator.ts";
 import { openStore } from "../../../ts/index.ts";
 import { openQueue } from "../../../ts/parts/index.ts";
 import { QueueConnection } from "../../../ts/parts/queue/connection.ts";
+import { WatchedMap } from "../../../ts/shard/cache/watched-map.ts";
 import { range } from "../node/listing/support.ts";
 import { eventually } from "../node/support/waiting.ts";
 import { allKvs, type Kv, useCluster } from "./harness.ts";
@@ -70,11 +71,11 @@ test("the transactions of all processes share their entries, beside workers", as
 test("a job reads and writes little of a large head, even if its transaction fails", async () => {
   const { orders, queue } = await openShop(allKvs()[0]!, "long");
   await queue.addMany(range(0, 10_000).map((data) => ({ data })));
-  const checkOut = (at: number, expected?: number) =>
+  // A repeat fails on its id, which is evaluated after the job.
+  const checkOut = (at: number) =>
     orders
       .atomic()
       .enqueue(queue, at)
-      .check(at, expected)
       .set(at, at)
       .commit({ id: `long ${at}` });
   // While an add is in flight, a query reads a second copy of the head.
@@ -87,16 +88,16 @@ test("a job reads and writes little of a large head, even if its transaction fai
     await adding;
   };
   const round = async (at: number) => {
-    expect(await checkOut(at, 1)).toEqual({ ok: false });
     expect(await checkOut(at)).toEqual(await checkOut(at));
     await addAndCount();
   };
   await round(0);
-  const { bytesRead, bytesWritten } = await workOf(async () => {
+  using decodedEntries = vi.spyOn(WatchedMap, "fill");
+  const { bytesWritten } = await workOf(async () => {
     for (const at of range(1, 11)) await round(at);
   });
-  // The head takes 500 KB, so this allows for decoding it twice.
-  expect(bytesRead).toBeLessThan(1_500_000);
+  // The first round may not have needed the second copy.
+  expect(decodedEntries.mock.calls.length).toBeLessThan(15_000);
   expect(bytesWritten).toBeLessThan(50_000);
   expect((await queue.counts()).waiting).toBe(10_022);
 });
