@@ -17,6 +17,11 @@ async function openShop(kv: Kv, name: string) {
   return { orders, queue: await openQueue<number>(name, { kv }) };
 }
 
+/** A keyspace that only some members open may have to move to another group. */
+function openEverywhere(name: string) {
+  return Promise.all(allKvs().map((kv) => openShop(kv, name)));
+}
+
 async function workOf(run: () => Promise<unknown>): Promise<Work> {
   const before = await workSoFar([]);
   await run();
@@ -24,7 +29,7 @@ async function workOf(run: () => Promise<unknown>): Promise<Work> {
 }
 
 test.each(["member", "client"])("a %s's job needs no move and no dry run", async (origin) => {
-  const { orders, queue } = await openShop(allKvs().at(origin === "member" ? 0 : -1)!, origin);
+  const { orders, queue } = (await openEverywhere(origin)).at(origin === "member" ? 0 : -1)!;
   using moves = vi.spyOn(QueueConnection.prototype, "transact");
   using listings = vi.spyOn(QueueConnection.prototype, "scan");
   using dryRuns = vi.spyOn(Coordinator.prototype, "dryRun");
@@ -47,7 +52,7 @@ test.each(["member", "client"])("a %s's job needs no move and no dry run", async
 
 test("the transactions of all processes share their entries, beside workers", async () => {
   const CALLERS = 100;
-  const shops = await Promise.all(allKvs().map((kv) => openShop(kv, "busy")));
+  const shops = await openEverywhere("busy");
   const done: number[] = [];
   const workers = shops.map(({ queue }) =>
     queue.work(({ data }) => void done.push(data), { concurrency: 20 }),
@@ -69,7 +74,7 @@ test("the transactions of all processes share their entries, beside workers", as
 });
 
 test("a job reads and writes little of a large head, even if its transaction fails", async () => {
-  const { orders, queue } = await openShop(allKvs()[0]!, "long");
+  const { orders, queue } = (await openEverywhere("long"))[0]!;
   await queue.addMany(range(0, 10_000).map((data) => ({ data })));
   // A repeat fails on its id, which is evaluated after the job.
   const checkOut = (at: number) =>
@@ -103,7 +108,7 @@ test("a job reads and writes little of a large head, even if its transaction fai
 });
 
 test("a batch logs the counters of the head once", async () => {
-  const { orders, queue } = await openShop(allKvs()[0]!, "logged");
+  const { orders, queue } = (await openEverywhere("logged"))[0]!;
   await queue.addMany(range(0, 1_000).map((data) => ({ data })));
   const { bytesWritten } = await workOf(() =>
     Promise.all(range(0, 200).map((at) => orders.atomic().enqueue(queue, at).commit())),
