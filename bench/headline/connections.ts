@@ -228,14 +228,15 @@ async function openRedis(packages: PackageLoader, host: string, port: number): P
       },
     };
   };
-  const openQuotas = async ({ model }: DataSet): Promise<Quotas> => {
-    if (model === "indexed") return openIndexed();
+  const openQuotas = async (data: DataSet): Promise<Quotas> => {
+    if (data.model === "indexed") return openIndexed();
+    const prefix = `${nameOf(data)}:`;
     const script = String(await reader.script("LOAD", QUOTA_SCRIPT));
     return {
       use: (key, note) =>
-        write(["evalsha", script, 1, `quota:${key}`, ...useOf(note)]) as Promise<number>,
+        write(["evalsha", script, 1, prefix + key, ...useOf(note)]) as Promise<number>,
       read: async (key) => {
-        const text = await reader.get(`quota:${key}`);
+        const text = await reader.get(prefix + key);
         return text === null ? undefined : parseQuota(text);
       },
     };
