@@ -1,5 +1,5 @@
 /** Transactions whose keys share a Raft group: what they cost, and what could tear them apart. */
-import { afterAll, afterEach, beforeAll, expect, it, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from "vitest";
 import { TransactionRouter } from "../../../ts/calls/transactions/router.ts";
 import type { RaftKVError, ValuePerKey } from "../../../ts/index.ts";
 import { JointCommits } from "../../../ts/shard/leader/transactions/joint-commits.ts";
@@ -172,6 +172,51 @@ it("shares the work of hundreds on one key, of which most are refused", async ()
     range(0, callers).map((at) => shop.till.query(`ticket ${at}`, "balance")),
   );
   expect(range(0, callers).filter((at) => paid[at] === 5)).toEqual(buyers);
+});
+
+/** Runs one checkout, and the others while its entry is pending. Returns all outcomes and the entries. */
+async function behindOne(article: string, others: readonly (() => Promise<unknown>)[]) {
+  const [costs, rounds] = [watchCosts(), holdRounds()];
+  const arrivals = vi.spyOn(JointCommits.prototype, "handle");
+  const calls: Promise<unknown>[] = [checkout(shops[0] as Shop, article, `first ${article}`)];
+  await rounds.reached;
+  for (const call of others) {
+    calls.push(call().catch((error: unknown) => error));
+    await eventually("the request", () => arrivals.mock.calls.length >= calls.length);
+  }
+  await rounds.resume();
+  return { outcomes: await Promise.all(calls), entries: costs.entries().length };
+}
+
+describe("requests of several processes that wait for one key", () => {
+  const buy = (at: number, article: string, code?: string) => () =>
+    checkout(shops[at] as Shop, article, `${article} ${at}`, code);
+
+  it("share one entry, and each has its own results", async () => {
+    await shop.stock.command("pen", { add: 3 });
+    const { outcomes, entries } = await behindOne("pen", [buy(1, "pen"), buy(2, "pen")]);
+    const expected = [
+      [1, "pen 1", 5],
+      [0, "pen 2", 5],
+    ];
+    expect([outcomes.slice(1), entries]).toEqual([expected, 2]);
+    expect([await buy(1, "pen")(), await buy(2, "pen")()]).toEqual(expected);
+  });
+
+  it("leave out one that is refused", async () => {
+    await shop.stock.command("ink", { add: 2 });
+    const { outcomes, entries } = await behindOne("ink", [buy(1, "ink"), buy(2, "ink")]);
+    const refusal = { code: "COMMAND_FAILED", keyspace: "stock", key: "ink", step: 0 };
+    expect([outcomes.slice(1), entries]).toMatchObject([[[0, "ink 1", 5], refusal], 2]);
+    expect(await shop.till.query("ink 2", "balance")).toBeUndefined();
+  });
+
+  it("never both take one unique term", async () => {
+    await shop.stock.command("cup", { add: 3 });
+    const { outcomes } = await behindOne("cup", [buy(1, "cup", "same"), buy(2, "cup", "same")]);
+    expect(outcomes.slice(1)).toMatchObject([[1, "same", 5], { code: "UNIQUE_VIOLATION" }]);
+    expect(await shop.stock.query("cup", "balance")).toBe(1);
+  });
 });
 
 it("commits a request once however often it arrives", async () => {

@@ -4,6 +4,7 @@
  * return on whichever of the caller's RPCs is open, and the caller always keeps one open. It asks
  * about requests that take long, and gives up only on those that the peer is no longer serving.
  */
+import { Rows } from "../../base/codec/encoder.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
 import { pause } from "../../base/flow/deadline.ts";
@@ -87,6 +88,18 @@ export class TransactionChannel {
     if (Array.isArray(inquiries)) mailbox.confirm(inquiries);
     return mailbox.open();
   }
+}
+
+/** Marks the bulk of a request for fast encoding. */
+function withRows(sent: Sent): readonly unknown[] {
+  const [id, group, request] = sent;
+  if (!("keys" in request)) return sent;
+  const { keys, members } = request;
+  return [
+    id,
+    group,
+    { ...request, keys: new Rows(keys), ...(members && { members: new Rows(members) }) },
+  ];
 }
 
 interface Outstanding {
@@ -180,7 +193,11 @@ class Link {
     this.calls
       .call(
         this.node,
-        { type: CALL, requests, ...(inquiries.length > 0 && { inquiries }) },
+        {
+          type: CALL,
+          requests: new Rows(requests.map(withRows)),
+          ...(inquiries.length > 0 && { inquiries }),
+        },
         timeout,
       )
       .then(

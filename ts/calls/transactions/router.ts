@@ -5,13 +5,14 @@ import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { Host } from "../../replica/host/host.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
 import type { TransactionPeers } from "../../shard/leader/shard-context.ts";
-import { JointCommits, type JointRequest } from "../../shard/leader/transactions/joint-commits.ts";
+import { JointCommits } from "../../shard/leader/transactions/joint-commits.ts";
 import { LoadedValues } from "../../shard/leader/transactions/loaded-values.ts";
 import type { ShardTransactions } from "../../shard/leader/transactions/shard-transactions.ts";
 import { CheckWindow } from "../../shard/leader/unique/check-window.ts";
 import {
   DONE,
   ELSEWHERE,
+  type JointRequest,
   type RecoverRequest,
   type ResolveRequest,
   type TransactionReply,

@@ -1,6 +1,7 @@
 /** Runs one-shot and interactive transactions to their end, over any number of attempts. */
 
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
+import { Rows } from "../../base/codec/encoder.ts";
 import type { Key } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { type CallOutcome, type ErrorCode, RaftKVError, withoutStack } from "../../base/errors.ts";
@@ -246,7 +247,7 @@ abstract class TransactionRun {
       const named = ({ keyspace, key }: PlannedKey) =>
         [keyspace.name, key, keyspace.number] as const;
       const written = keys.filter(mayWrite).map(named);
-      const used = written.length > 0 ? { written } : { read: keys.map(named) };
+      const used = written.length > 0 ? { written: new Rows(written) } : { read: keys.map(named) };
       const record = { checksum: this.checksum(), ...result(placeOf), ...used };
       idKey.operations = [[true, encodeValue(record)]];
     };
@@ -358,7 +359,7 @@ export class AtomicRun extends TransactionRun {
     const calls = this.calls.map(({ keyspace, key, operation }) =>
       keyspace.generatesCalls ? [keyspace.name] : [keyspace.name, key, operation],
     );
-    return createHash("sha256").update(encodeValue(calls)).digest("base64").slice(0, 22);
+    return hash("sha256", encodeValue(calls), "base64").slice(0, 22);
   }
 }
 

@@ -131,6 +131,9 @@ export interface DecideRequest extends KeyedOptions, RelayedTerms {
   readonly parts?: readonly (readonly [shard: number, keys: number])[];
 }
 
+/** A decision that names the shards of its keys. */
+export type JointRequest = DecideRequest & Required<Pick<DecideRequest, "parts">>;
+
 /** Removes an intent. Only members may send a commit, or name another node's attempt. */
 export interface ResolveRequest {
   readonly type: "resolve";

@@ -96,6 +96,8 @@ export class Evaluation {
   readonly isClient: boolean;
   /** Whether the request has `parts`. Its idempotency keys then lack their results. */
   readonly isJoint: boolean;
+  /** In a merged request, where the results of the running member's own request are. */
+  resultPlaces: readonly number[] | undefined;
   private refusals: Map<string, PackedAnswer> | undefined;
   private lastRefusal: PackedAnswer | undefined;
 
@@ -115,6 +117,15 @@ export class Evaluation {
       termChanges: new Map([...this.termChanges].filter(([it]) => own.has(it))),
       bytes,
     };
+  }
+
+  /** Completes an id's `RecordTemplate`. A record that has its result is returned as it is. */
+  completed(template: Partial<RecordTemplate>): unknown {
+    const { checksum, resultPlaces: own, written, read } = template;
+    if (own === undefined) return template;
+    const { results, resultPlaces } = this;
+    const result = own.map((at) => answerValue(results[resultPlaces?.[at] ?? at] ?? NO_RESULT));
+    return written === undefined ? { checksum, result, read } : { checksum, result, written };
   }
 
   /** The results with only the refusals filled in. */
@@ -143,11 +154,15 @@ export class Evaluation {
   }
 }
 
-/** Runs a request's commands and queries. `shards` have its held keys, in its order. */
+/**
+ * Runs a request's commands and queries. `shards` have its held keys, in its order. A merged request
+ * comes with its `resultPlaces`.
+ */
 export function evaluate(
   request: KeyedRequest,
   shards: readonly HeldKeys[],
   isClient: boolean,
+  resultPlaces?: readonly (readonly number[])[],
 ): Evaluation {
   const evaluation = new Evaluation(isClient, shards.length > 1);
   const { scopes, keys } = evaluation;
@@ -165,7 +180,7 @@ export function evaluate(
     if (request.members !== undefined && request.isShared === true) {
       evaluation.sharedUntil = performance.now() + SHARED_MS_MAX;
       held.forEach(stage);
-      evaluation.failure = orUnreadable(() => evaluateMembers(request, evaluation));
+      evaluation.failure = orUnreadable(() => evaluateMembers(request, evaluation, resultPlaces));
       keys.forEach(unload);
       return evaluation;
     }
@@ -183,44 +198,64 @@ export function evaluate(
 }
 
 /** Runs the transactions of a batch one after the other, and undoes those that are refused. */
-function evaluateMembers(request: KeyedRequest, evaluation: Evaluation): TransactionReply | null {
-  const { keys, scopes, results, isClient } = evaluation;
-  const evaluatorAt = (at: number) => (scopes[at] as Scope).evaluator;
-  const culprits: Culprit[] = [];
+function evaluateMembers(
+  request: KeyedRequest,
+  evaluation: Evaluation,
+  resultPlaces: readonly (readonly number[])[] | undefined,
+): TransactionReply | null {
   const used = new Set<number>();
-  for (const [at, plan] of request.keys.entries()) {
-    if (!evaluatorAt(at).resume(keys[at] as StagedKey, plan, isClient)) culprits.push([at]);
-    if (plan[2] !== undefined) used.add(at);
-    evaluation.firstResults.push(results.length);
-    for (const _ of plan[1]) results.push(NO_RESULT);
-  }
+  const culprits = resumeDrafts(request.keys, evaluation, used);
   if (culprits.length > 0) return { type: "retry", reason: "outdated", culprits };
   let isAsExpected = true;
   const duplicates = request.duplicates && new Set(request.duplicates);
   for (const [mustPass, ranges, place] of request.members ?? []) {
     const savepoints = new Map<number, Savepoint>();
+    evaluation.resultPlaces = resultPlaces?.[place];
     const outcome = runMember(request.keys, ranges, savepoints, evaluation);
     if (outcome !== null && "type" in outcome) return outcome;
     isAsExpected &&= mustPass !== (outcome !== null);
     const isKept = outcome === null && duplicates?.has(place) !== true;
-    for (const [at, savepoint] of savepoints) {
-      const [key, evaluator] = [keys[at] as StagedKey, evaluatorAt(at)];
+    savepoints.forEach((savepoint, at) => {
+      const [key, { evaluator }] = [
+        evaluation.keys[at] as StagedKey,
+        evaluation.scopes[at] as Scope,
+      ];
       if (outcome === null && duplicates) evaluator.recordTerms(evaluation, key, savepoint, place);
       if (isKept) used.add(at);
       else evaluator.rollBack(key, savepoint);
-    }
+    });
   }
   if (request.type === "dryRun") return null;
-  if (!isAsExpected)
-    return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals() };
-  for (const key of keys) evaluation.bytes += key.bytes;
+  if (isAsExpected) return finishMembers(evaluation, used);
+  return { type: "retry", reason: "outdated", results: evaluation.onlyRefusals() };
+}
+
+/** Lays out the results, adds the keys with drafts to `used`, and returns the outdated ones. */
+function resumeDrafts(
+  plans: readonly KeyPlan[],
+  evaluation: Evaluation,
+  used: Set<number>,
+): Culprit[] {
+  const { keys, scopes, results, firstResults, isClient } = evaluation;
+  const culprits: Culprit[] = [];
+  plans.forEach((plan, at) => {
+    if (!scopes[at]?.evaluator.resume(keys[at] as StagedKey, plan, isClient)) culprits.push([at]);
+    if (plan[2] !== undefined) used.add(at);
+    firstResults.push(results.length);
+    for (const _ of plan[1]) results.push(NO_RESULT);
+  });
+  return culprits;
+}
+
+/** Checks the batch as a whole, and renews the sliding TTLs of the keys that it has `used`. */
+function finishMembers(evaluation: Evaluation, used: ReadonlySet<number>): TransactionReply | null {
+  const { keys, scopes } = evaluation;
+  evaluation.bytes += keys.reduce((sum, { bytes }) => sum + bytes, 0);
   if (evaluation.bytes > TRANSACTION_BYTES_MAX) return tooLarge(evaluation.bytes);
-  for (const at of used) evaluatorAt(at).renewTtl(keys[at] as StagedKey);
-  for (const [at, { isWrite }] of keys.entries()) {
-    const failure = isWrite ? evaluatorAt(at).hookBacklogFailure(at) : null;
-    if (failure !== null) return failure;
-  }
-  return null;
+  for (const at of used) scopes[at]?.evaluator.renewTtl(keys[at] as StagedKey);
+  const failureAt = (at: number) => scopes[at]?.evaluator.hookBacklogFailure(at) ?? null;
+  const blocked = keys.findIndex(({ isWrite }, at) => isWrite && failureAt(at) !== null);
+  return failureAt(blocked);
 }
 
 /** Returns the operation that was refused, or the failure of the whole request, or `null`. */
@@ -342,9 +377,13 @@ export class Evaluator {
     // A known id needs no room, so that a repeated transaction is recognized while the budget is full.
     if (!this.hasIds || key.version !== 0 || key.isWrite)
       return key.command(argument, environment, this.reload);
-    const record = evaluation.isJoint ? withResults(argument, evaluation.results) : argument;
-    const refusal = this.queues.ids.admitTransaction(key.bytes + record.length);
-    return refusal ?? key.command(record, environment, this.reload);
+
+    const given = decodeValue(argument) as RecordTemplate;
+    const record = evaluation.isJoint ? evaluation.completed(given) : given;
+    const result = key.command(argument, environment, this.reload, record);
+    return result instanceof Refusal
+      ? result
+      : (this.queues.ids.admitTransaction(key.bytes) ?? result);
   }
 
   rollBack(key: StagedKey, savepoint: Savepoint): void {
@@ -404,14 +443,6 @@ export class Evaluator {
     this.secret ??= randomBytes(SIGNATURE_BYTES);
     return createHmac("sha256", this.secret).update(cached.encoded).update(content).digest();
   }
-}
-
-/** Completes an encoded `RecordTemplate`. A record that has its result is returned as it is. */
-function withResults(encoded: Uint8Array, results: readonly PackedAnswer[]): Uint8Array {
-  const { resultPlaces, ...record } = decodeValue(encoded) as Partial<RecordTemplate>;
-  if (resultPlaces === undefined) return encoded;
-  const result = resultPlaces.map((place) => answerValue(results[place] ?? NO_RESULT));
-  return encodeValue({ ...record, result });
 }
 
 function orUnreadable(run: () => TransactionReply | null): TransactionReply | null {

@@ -109,7 +109,14 @@ export interface ShardTransactionsContext extends EvaluatorContext {
   returnWaitingCommands(key: CachedKey): void;
 }
 
-/** One shard's part of an attempt that `JointCommits` decides. It has `keys` once they are held. */
+/** An attempt in a decision or joint step, and the results that the shard retains for it, if any. */
+export interface Receipt {
+  readonly id: AttemptId;
+  readonly request: DecideRequest;
+  readonly results: readonly PackedAnswer[] | undefined;
+}
+
+/** One shard's part of what `JointCommits` decides. It has `keys` once they are held. */
 export interface JointPart extends HeldKeys {
   /** Whether an expiry or alarm has to precede the operations. */
   isDue(): boolean;
@@ -119,8 +126,8 @@ export interface JointPart extends HeldKeys {
   stage(): RelayedTerms;
   /** Whether an entry that is proposed now finds all keys on the shard. */
   keepsKeys(): boolean;
-  /** The section that installs the staged keys. The home shard's retains the `results`. */
-  section(results: readonly PackedAnswer[] | null): ControlSection;
+  /** The steps that install the staged keys, one for each receipt. */
+  sections(receipts: readonly Receipt[]): ControlSection[];
   /** Frees the keys of a part that is not proposed. */
   leave(): void;
 }
@@ -254,7 +261,7 @@ export class ShardTransactions {
       stage: () => this.stage(pending, staged),
       keepsKeys: () =>
         !context.mayBeMoving() && part.keys.every(({ hash }) => context.shard.owns(hash)),
-      section: (results) => this.jointSection(pending, staged.keys, results),
+      sections: (receipts) => this.jointSections(pending, staged.keys, receipts),
       leave: () => this.later(() => this.pending.has(pending) && this.refuse(pending, DONE)),
     };
     pending.onHeld = (keys) => {
@@ -743,7 +750,7 @@ export class ShardTransactions {
     const { participants } = request;
     const { keys: staged = [], results = [], bytes = 0 } = evaluation ?? {};
     const attempt = attemptOf(pending.caller, request.request);
-    const write = decisionWriter(attempt, request, results, staged);
+    const write = decisionWriter({ id: attempt, request, results }, staged);
     this.propose(pending, TRANSACTION_STEP.decide, write, staged.length > 0, (verdict, index) => {
       if (verdict.verdict !== "applied") return this.finish(pending, replyTo(verdict, failure));
       if (participants.length > 0) this.records.add({ attempt, participants });
@@ -863,28 +870,32 @@ export class ShardTransactions {
     };
   }
 
-  private jointSection(
+  /** The first has the keys. The others only retain their attempts' results. */
+  private jointSections(
     pending: PendingRequest,
     staged: readonly StagedKey[],
-    results: readonly PackedAnswer[] | null,
-  ): ControlSection {
-    const request = pending.request as DecideRequest;
-    const write = decisionWriter(
-      attemptOf(pending.caller, request.request),
-      request,
-      results,
-      staged,
+    [first, ...others]: readonly Receipt[],
+  ): ControlSection[] {
+    const { joint } = TRANSACTION_STEP;
+    const installing = this.section(
+      pending,
+      joint,
+      decisionWriter(first as Receipt, staged),
+      (verdict, index) => {
+        if (verdict.verdict !== "applied")
+          throw new Error(
+            `shard ${this.id} has refused its part of the transaction at index ${index}`,
+          );
+        const hold = pending.hold as KeyHold;
+        pending.hold = null;
+        this.installed(hold, staged, verdict.since, index);
+        this.finish(pending, DONE);
+      },
     );
-    return this.section(pending, TRANSACTION_STEP.joint, write, (verdict, index) => {
-      if (verdict.verdict !== "applied")
-        throw new Error(
-          `shard ${this.id} has refused its part of the transaction at index ${index}`,
-        );
-      const hold = pending.hold as KeyHold;
-      pending.hold = null;
-      this.installed(hold, staged, verdict.since, index);
-      this.finish(pending, DONE);
-    });
+    const retaining = others.map((it) =>
+      this.section(undefined, joint, decisionWriter(it, []), () => undefined),
+    );
+    return [installing, ...retaining];
   }
 
   private beginPause(kind: PauseKind, milliseconds: number): Pause {
@@ -1003,16 +1014,14 @@ class PendingRequest {
 
 type StepWriter = (w: Writer, writer: EntryWriter) => void;
 
-/** Writes a decision or, with `null` as its `results`, a joint part on another than the home shard. */
 function decisionWriter(
-  attempt: AttemptId,
-  { home, acknowledged, participants }: DecideRequest,
-  results: readonly PackedAnswer[] | null,
+  { id, request, results }: Receipt,
   staged: readonly StagedKey[],
 ): StepWriter {
+  const { home, acknowledged, participants } = request;
   return (w, writer) => {
-    writeStepHead(w, attempt, home[1], home[2], acknowledged);
-    if (results === null) writeByte(w, 0);
+    writeStepHead(w, id, home[1], home[2], acknowledged);
+    if (results === undefined) writeByte(w, 0);
     else writeSizedValue(w, results);
     if (participants.length === 0) writeByte(w, 0);
     else writeSizedValue(w, participants);

@@ -238,9 +238,13 @@ export class StagedKey {
   }
 
   /** Runs a command. After a refusal, the staged key must be rolled back or discarded. */
-  command(encodedArgument: Uint8Array, environment: CommandEnvironment, reload: Reload): Result {
+  command(
+    encodedArgument: Uint8Array,
+    environment: CommandEnvironment,
+    reload: Reload,
+    argument: unknown = decodeValue(encodedArgument),
+  ): Result {
     const { runner, time, expiry, isObserved, isFinal } = environment;
-    const argument = decodeValue(encodedArgument);
     const isReplayable = runner.module.isReplayable?.(argument) === true;
     if (!isReplayable) this.captureRun();
     this.takeValue(isFinal);
