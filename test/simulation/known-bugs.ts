@@ -13,7 +13,7 @@ import { SnapshotParticipant } from "../../ts/cluster/snapshots/participant.ts";
 import { ReadViews } from "../../ts/cluster/snapshots/read-views.ts";
 import { ShardOptions } from "../../ts/node/keyspaces/shard-options.ts";
 import { Snapshots } from "../../ts/node/keyspaces/snapshots.ts";
-import { UnboundSenders } from "../../ts/node/keyspaces/unbound-senders.ts";
+import { StandIns } from "../../ts/node/keyspaces/stand-ins.ts";
 import { Lock } from "../../ts/parts/lock/lock.ts";
 import { AppliedIndex } from "../../ts/replica/host/applied-index.ts";
 import { Host } from "../../ts/replica/host/host.ts";
@@ -37,7 +37,7 @@ import { CommitRecords } from "../../ts/shard/leader/transactions/commit-records
 import { KeyLocks } from "../../ts/shard/leader/transactions/key-locks.ts";
 import type { Pause } from "../../ts/shard/leader/transactions/pauses.ts";
 import { ShardTransactions } from "../../ts/shard/leader/transactions/shard-transactions.ts";
-import { UnboundSender } from "../../ts/shard/leader/transfer/unbound-sender.ts";
+import { StandIn } from "../../ts/shard/leader/transfer/stand-in.ts";
 import { KeyQueues } from "../../ts/shard/leader/write/key-queues.ts";
 import { ShardIds } from "../../ts/shard/leader/write/shard-ids.ts";
 import { EMPTY_TALLY, NONE, withCertificate } from "../unit/cluster/resharding/certificate.ts";
@@ -491,12 +491,12 @@ const SHARING_BUGS: readonly KnownBug[] = [
   },
   {
     name: "a module is bound while its stand-in has a step in flight",
-    inject: () => patch(UnboundSender.prototype, "drain", () => async () => undefined),
+    inject: () => patch(StandIn.prototype, "drain", () => async () => undefined),
     violation: /is bound before its proposals are answered/,
   },
   {
     name: "a shard cannot leave a leader that lacks its module",
-    inject: () => patch(UnboundSenders.prototype, "attach", () => () => undefined),
+    inject: () => patch(StandIns.prototype, "attach", () => () => undefined),
     violation: UNSERVED,
     // Each further leader lets the shards leave whose modules it has.
     duration: 2_500,

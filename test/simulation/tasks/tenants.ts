@@ -3,7 +3,7 @@ import { AUTOMATIC_POLICY } from "../../../ts/base/policy.ts";
 import type { Sharing } from "../../../ts/base/sharing.ts";
 import { Keyspace } from "../../../ts/node/api/keyspace.ts";
 import { RaftKVFunctions } from "../../../ts/node/api/raft-kv.ts";
-import { UnboundSender } from "../../../ts/shard/leader/transfer/unbound-sender.ts";
+import { StandIn } from "../../../ts/shard/leader/transfer/stand-in.ts";
 import { Calls, type IdKeyspace, type Ids, idModule, KEYSPACE } from "../calls.ts";
 import { checkCallOrder } from "../invariants/call-order.ts";
 import { checkCounts } from "../invariants/exact-counts.ts";
@@ -188,14 +188,14 @@ export class TenantTasks {
     this.modules.get(owner)?.add(name);
   }
 
-  /** The step has committed, and its result has yet to reach the `UnboundSender`. */
+  /** The step has committed, and its result has yet to reach the `StandIn`. */
   private bindDuringStep(shard: number): void {
     const { time } = this.world;
     const { isRunning, nodes, chance } = this.tasks;
     for (const { lifecycle, owner, keyspace } of isRunning ? nodes : []) {
       const machine = keyspace && lifecycle?.activeCore()?.host.replica(shard)?.machine;
       const name = this.oracle.fleet?.groups.byId(shard)?.settings.keyspace as string;
-      if (!(machine instanceof UnboundSender) || !TENANTS.includes(name)) continue;
+      if (!(machine instanceof StandIn) || !TENANTS.includes(name)) continue;
       this.world.trace("a stand-in has taken a step", shard);
       if (!chance.chance(BOUND_DURING_STEP)) continue;
       const failed = (error: Error) => this.world.trace(`not bound: ${error.message}`);

@@ -31,7 +31,7 @@ export interface KeyspacesPort {
   renew(keyspace: string, token: string): Promise<boolean>;
   /** Called after a replica is attached and before it opens. */
   attached(replica: Replica): void;
-  /** See `UnboundSenders.withdraw`. */
+  /** See `StandIns.withdraw`. */
   withdrawStandIn(shard: number): Promise<void> | undefined;
   /** Called when a replica's leader changes. */
   leaderChanged(replica: Replica): void;

@@ -29,7 +29,7 @@ import { KeyspaceUpgrades } from "./keyspace-upgrades.ts";
 import { type BoundCode, LocalKeyspace } from "./local-keyspace.ts";
 import { LocalShards } from "./local-shards.ts";
 import { RestoreHolds } from "./restore-holds.ts";
-import { UnboundSenders } from "./unbound-senders.ts";
+import { StandIns } from "./stand-ins.ts";
 
 /** The module name under which a keyspace's shards are known to the fleet. */
 export function keyspaceModule(keyspace: string): string {
@@ -63,7 +63,7 @@ export class LocalKeyspaces implements KeyspacesPort {
   readonly metrics: KeyspaceMetrics;
   readonly upgrades: KeyspaceUpgrades;
   private readonly routes: EngineRoutes;
-  private readonly senders: UnboundSenders;
+  private readonly senders: StandIns;
   readonly holdsLeases: boolean;
   private readonly core: Core;
   readonly byName = new Map<string, LocalKeyspace>();
@@ -102,7 +102,7 @@ export class LocalKeyspaces implements KeyspacesPort {
     this.shards = new LocalShards(core, this, new RestoreHolds(core, this));
     this.metrics = new KeyspaceMetrics(core, this);
     this.routes = new EngineRoutes(core);
-    this.senders = new UnboundSenders(core, this);
+    this.senders = new StandIns(core, this);
     core.keyspaces = this;
     core.groups.bind(DIRECTORY_NAME, this.localDirectory.machine);
   }

@@ -10,7 +10,7 @@ import { Refusal } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, packAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import { isStep, type StepCommand } from "../../shard/format/entry.ts";
 import { NativeShard } from "../../shard/leader/native-shard.ts";
-import { UnboundSender } from "../../shard/leader/transfer/unbound-sender.ts";
+import { StandIn } from "../../shard/leader/transfer/stand-in.ts";
 import type { ShardReply } from "../../shard/protocol/requests.ts";
 import type { Core } from "../core/core.ts";
 
@@ -70,7 +70,7 @@ export class ShardSteps {
     if (!isStep(step)) throw new RaftKVError("INVALID_ARGUMENT", "invalid transfer step");
     const machine = this.core.host.replica(group)?.machine;
     if (machine === undefined) throw noLeaderError();
-    if (!(machine instanceof NativeShard || machine instanceof UnboundSender)) return undefined;
+    if (!(machine instanceof NativeShard || machine instanceof StandIn)) return undefined;
     const reply = await within(machine.step(step), timeoutOf(step), undefined);
     if (reply === ENDED) throw noLeaderError();
     return reply;

@@ -32,8 +32,8 @@ export interface LeaderContext extends ShardContext {
   readonly hashOf: (encoded: Uint8Array) => KeyHash | null;
   /** A consensus group's implicit key, used by keyless commands; `null` for a shard. */
   readonly onlyKey: CachedKey | null;
-  /** See `NativeShardOptions.onlySends`. */
-  readonly onlySends: boolean;
+  /** See `NativeShardOptions.onlyTransfers`. */
+  readonly onlyTransfers: boolean;
   readonly runner: CommandRunner;
   readonly alarmRunner: CommandRunner;
   readonly time: ReplicaContext;

@@ -427,7 +427,7 @@ export class Leadership {
   begin(): void {
     this.isLeading = true;
     this.clock.lead(this.queues.inFlight.hasUnanswered);
-    if (!this.context.onlySends) this.scanner.start();
+    if (!this.context.onlyTransfers) this.scanner.start();
     this.queues.ids.start();
     this.transactions.begin();
     this.coverage.reset(true);

@@ -100,8 +100,8 @@ export interface NativeShardOptions {
   readonly followers?: KeyspaceFollowers;
   readonly place: ShardContext;
   readonly upgrades?: ClusterUpgrades;
-  /** Set for an `UnboundSender`, which leaves expiry and alarms to the receiver. */
-  readonly onlySends?: boolean;
+  /** Set for a `StandIn`, which leaves expiry and alarms to the receiver. */
+  readonly onlyTransfers?: boolean;
   /** Set for a consensus group, whose commands all use one implicit key. */
   readonly hasOneKey?: boolean;
   /** Hashes an encoded key, or returns `null` while the keyspace has no routes here. */
@@ -222,7 +222,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
       shard: this,
       upgrades: options.upgrades ?? NO_UPGRADES,
       onlyKey: this.onlyKey,
-      onlySends: options.onlySends === true,
+      onlyTransfers: options.onlyTransfers === true,
       subscriptions: this.subscriptions,
       keys: this.keys,
       runner: this.runner,

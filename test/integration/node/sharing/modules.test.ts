@@ -1,9 +1,11 @@
 /** Shared groups whose members have different modules. */
 
-import { expect, it } from "vitest";
-import type { RaftKVNode, ValuePerKey } from "../../../../ts/index.ts";
+import { expect, it, vi } from "vitest";
+import { openStore, type RaftKVNode, type ValuePerKey } from "../../../../ts/index.ts";
+import { ShardSteps } from "../../../../ts/node/wiring/shard-steps.ts";
 import { createTestCluster, type TestNode } from "../../../../ts/tools/testing/index.ts";
 import { coreOf } from "../support/internals.ts";
+import { collect, eventually } from "../support/waiting.ts";
 import { groupOf, keepCounting, openCounters, waitForGroups } from "./support.ts";
 
 const opens =
@@ -27,6 +29,49 @@ it("fails no call while a deployment adds one keyspace and drops another", async
   await cluster.deploy(third, "new");
   await stopNew();
 });
+
+it.each(["install", "open"])(
+  "finishes a split whose module is dropped before the step %s",
+  async (held) => {
+    const openUsers = async (node: RaftKVNode) => {
+      await openCounters(node, ["kept"]);
+      return openStore({ kv: node.kv, name: "users", indexes: { age: ["age"] } });
+    };
+    await using cluster = await createTestCluster({
+      releases: { old: openUsers, new: opens("kept") },
+    });
+    const [first] = cluster.nodes as [TestNode];
+    await waitForGroups(first, ["kept", "users"], 1);
+    await cluster.settled();
+    const keys = Array.from({ length: 20 }, (_, age) => age);
+    await (await openUsers(first)).setMany(keys.map((age) => [age, { age }]));
+
+    const { carryOut } = ShardSteps.prototype;
+    const [reached, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    using _steps = vi.spyOn(ShardSteps.prototype, "carryOut").mockImplementation(async function (
+      this: ShardSteps,
+      group,
+      step,
+    ) {
+      if (step.type === held) {
+        reached.resolve();
+        await released.promise;
+      }
+      return carryOut.call(this, group, step);
+    });
+    // Its caller restarts before it ends.
+    first.fleet.admin.split("users_0").catch(() => undefined);
+    await reached.promise;
+    for (const node of cluster.nodes) await cluster.deploy(node, "new");
+    released.resolve();
+    const directory = () => coreOf(first).keyspaces?.directory;
+    await eventually("the split", () => directory()?.workflows.size === 0);
+    expect(directory()?.keyspaces.get("users")?.shards).toHaveLength(2);
+
+    const users = await openUsers(first);
+    expect((await collect(users.index("age").entries())).map(({ key }) => key)).toEqual(keys);
+  },
+);
 
 const HOUR = 3_600_000;
 

@@ -1,7 +1,8 @@
-/** Sends a shard's keys to another group when its leader lacks the module. */
+/** Sends or receives a shard's keys when its leader lacks the module. */
 
 import { decodeValue } from "../../../base/codec/value.ts";
 import { RaftKVError } from "../../../base/errors.ts";
+import type { IndexSet } from "../../../base/indexes/definition.ts";
 import { readLong } from "../../../replica/addon/event-buffer.ts";
 import { EVENT_TYPE, RUN_OUTCOME } from "../../../replica/addon/frames.ts";
 import { Refusal, type Result, type StateCopy } from "../../../replica/machine/machine.ts";
@@ -19,8 +20,9 @@ const NOTHING = new Uint8Array(0);
  * A shared group's leader may have the modules of only some shards, and the others then have to leave.
  * This machine takes the steps of such a transfer and nothing else. Calls are retried until they reach the
  * receiver, and what falls due meanwhile, such as alarms and hook calls, moves there with the keys.
+ * If a receiver's group loses the module too, the transfer finishes, and the shard then moves again.
  */
-export class UnboundSender extends NativeMachine {
+export class StandIn extends NativeMachine {
   private readonly shard: NativeShard;
   private readonly engine: NativeShardOptions["place"]["engine"];
   private steps = 0;
@@ -35,7 +37,7 @@ export class UnboundSender extends NativeMachine {
     this.shard = new NativeShard({
       ...options,
       module: { command: refuse, query: refuse },
-      onlySends: true,
+      onlyTransfers: true,
     });
   }
 
@@ -58,6 +60,11 @@ export class UnboundSender extends NativeMachine {
       this.steps--;
       this.checkWithdrawn();
     }
+  }
+
+  /** A receiver opens only once it has logged the sender's indexes. */
+  setIndexes(indexes: IndexSet): void {
+    this.shard.setIndexes(indexes);
   }
 
   /** Takes no further steps. Resolves once a successor could not mistake a result for one of its own. */
@@ -114,6 +121,8 @@ export class UnboundSender extends NativeMachine {
   }
 
   private checkWithdrawn(): void {
-    if (this.steps === 0 && !this.shard.hasUnansweredProposals) this.withdrawn?.resolve();
+    if (this.withdrawn === undefined || this.steps > 0) return;
+    this.shard.indexBuilder.close();
+    if (!this.shard.hasUnansweredProposals) this.withdrawn.resolve();
   }
 }
