@@ -23,11 +23,15 @@ interface MergedKey {
 /** A request's key: the merged one, and where its operations start there. */
 type Share = readonly [key: MergedKey, from: number];
 
-/** Whether a request has no reservation, expects no duplicates, and names only its own operations. */
+/**
+ * Whether a request has no reservation, expects no duplicates, and names only its own operations.
+ * A restore's must stay apart, because it may write keys that it blocks for all others.
+ */
 export function isMergeable({ turn, duplicates, members = [], keys }: JointRequest): boolean {
   const isOwn = ([at, , end]: OperationRange) => end <= (keys[at]?.[1].length ?? -1);
   const hasOwnRanges = members.every(([, ranges]) => ranges.every(isOwn));
-  return turn === undefined && !duplicates?.length && hasOwnRanges;
+  const isRestore = keys.some(([, operations]) => operations[0]?.[2]);
+  return turn === undefined && !duplicates?.length && hasOwnRanges && !isRestore;
 }
 
 /**
