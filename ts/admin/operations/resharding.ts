@@ -1,14 +1,23 @@
 /** Manual splits and merges: starts the workflow, waits for it and checks its outcome. */
 
 import { RaftKVError } from "../../base/errors.ts";
+import { emptyReport } from "../../cluster/directory/commands.ts";
 import { keyspaceOfShardName } from "../../cluster/directory/state.ts";
-import type { TransferWorkflow, Workflow } from "../../cluster/directory/workflow.ts";
+import {
+  isMove,
+  isTransfer,
+  type TransferWorkflow,
+  type Workflow,
+} from "../../cluster/directory/workflow.ts";
 import { newShardShortage } from "../../cluster/placement/voter-needs.ts";
 import { shardRead } from "../../shard/protocol/requests.ts";
 import { findLatest, findSameKeyspace, findShard } from "../lookup.ts";
 import type { AdminPorts } from "../ports.ts";
 import type { MovedShard } from "../types.ts";
 import { pollUntil } from "./poll.ts";
+
+/** A merge may meet the moves of both its shards, one after the other. */
+const MOVES_AWAITED_MAX = 2;
 
 /** Splits a shard in the middle of its hash range. */
 export async function splitShard(ports: AdminPorts, name: string): Promise<MovedShard> {
@@ -31,13 +40,39 @@ export async function mergeShard(ports: AdminPorts, name: string): Promise<Moved
   return runTransfer(ports, "merge", name);
 }
 
+/** Waits for moves between groups, which a caller cannot foresee: a change of policy starts one. */
+async function startAfterMoves(
+  ports: AdminPorts,
+  type: "split" | "merge",
+  shard: string,
+): Promise<Workflow> {
+  const keyspace = keyspaceOfShardName(shard);
+  const running = () =>
+    [...ports.directory().workflows.values()].filter((it) => it.keyspace === keyspace);
+  for (let waits = 0; ; waits++) {
+    try {
+      const { workflow } = await ports.directoryCommand({ type, shard, ...ports.ownership() });
+      return workflow as Workflow;
+    } catch (error) {
+      const isBusy = error instanceof RaftKVError && error.code === "SHARD_BUSY";
+      if (!isBusy || waits === MOVES_AWAITED_MAX) throw error;
+      // The local replica may not have the workflow yet.
+      await ports.directoryCommand(emptyReport(Date.now()));
+      const moves = running();
+      if (!moves.every((it) => isTransfer(it) && isMove(it))) throw error;
+      const haveEnded = () => moves.every(({ id }) => !ports.directory().workflows.has(id));
+      await pollUntil(ports, `the move of ${shard}`, haveEnded).catch(() => Promise.reject(error));
+    }
+  }
+}
+
 async function runTransfer(
   ports: AdminPorts,
   type: "split" | "merge",
   shard: string,
 ): Promise<MovedShard> {
   const before = ports.directory().keyspaces.get(keyspaceOfShardName(shard) ?? "")?.number;
-  const { workflow } = await ports.directoryCommand({ type, shard, ...ports.ownership() });
+  const workflow = await startAfterMoves(ports, type, shard);
   const { id, keyspace, sender, receiver } = workflow as TransferWorkflow;
   let last: Workflow = workflow;
   await pollUntil(ports, `the ${type} of ${shard}`, () => {

@@ -1,6 +1,8 @@
 /** Which keyspaces share a Raft group, and how shards leave it while calls continue. */
 
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { setTimeout as sleep } from "node:timers/promises";
+import { afterAll, beforeAll, describe, expect, it, vi } from "vitest";
+import { ShardSteps } from "../../../../ts/node/wiring/shard-steps.ts";
 import {
   createTestCluster,
   type TestCluster,
@@ -118,6 +120,26 @@ describe("three members", () => {
     await cluster.merge("halved", to);
     await stop();
     for (let key = 0; key < 20; key++) expect(await node.kv.query("halved", key, "get")).toBe(1);
+  });
+
+  it("splits a shard on request while a change of policy is moving it", async () => {
+    await open("hurried");
+    const { carryOut } = ShardSteps.prototype;
+    const [moving, refused] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    using _steps = vi.spyOn(ShardSteps.prototype, "carryOut").mockImplementation(async function (
+      this: ShardSteps,
+      ...step
+    ) {
+      moving.resolve();
+      await refused.promise;
+      return carryOut.apply(this, step);
+    });
+    await node.kv.setKeyspacePolicy("hurried", { maxShards: 2, mergeThresholdRatio: 0 });
+    await moving.promise;
+    const split = node.fleet.admin.split("hurried_0");
+    await Promise.race([split, sleep(200)]).finally(refused.resolve);
+    await split;
+    expect(await node.kv.shards("hurried")).toHaveLength(2);
   });
 
   it("removes a keyspace from every replica without disturbing the others", async () => {
