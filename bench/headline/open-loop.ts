@@ -23,7 +23,8 @@ export async function runArrivals(
     if (now >= from && now < to) operations++;
   };
   for (let planned = sharedNow(); planned < to && failures.length === 0;) {
-    while (sharedNow() < planned) await sleep(planned - sharedNow());
+    for (let early = planned - sharedNow(); early > 0; early = planned - sharedNow())
+      await sleep(early);
     requests.push(request(planned).catch((error: unknown) => void failures.push(error)));
     planned -= (Math.log(1 - Math.random()) * 1000) / perSecond;
   }
