@@ -195,7 +195,7 @@ class Link {
         this.node,
         {
           type: CALL,
-          requests: new Rows(requests.map(withRows)),
+          requests: requests.map(withRows),
           ...(inquiries.length > 0 && { inquiries }),
         },
         timeout,
