@@ -26,6 +26,8 @@ const SLOW = [
   "simulation: runs_are_deterministic",
   "simulation: invariants_hold_for_many_seeds",
   "state: tests::eviction::evicted_keys_behave_like_keys_in_memory",
+  "state: tests::declared_indexes::declared_indexes_match_a_scan",
+  "state: tests::listing::listings_match_a_sorted_map",
   "engine: apply_lag::",
   "engine: leases::",
   "engine: quiescence::",
