@@ -3,6 +3,7 @@ import { expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { listPoints } from "../../../../ts/backup/points/catalog.ts";
 import { expirePoints } from "../../../../ts/backup/points/expire.ts";
+import { TransactionRouter } from "../../../../ts/calls/transactions/router.ts";
 import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
 import { ShardTransactions } from "../../../../ts/shard/leader/transactions/shard-transactions.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../../../../ts/shard/protocol/transaction-record.ts";
@@ -142,6 +143,8 @@ it("an unopened keyspace with an unfinished transaction does not stop the others
   await waitForPlacement(before);
   {
     const { handle } = ShardTransactions.prototype;
+    // Only two-phase commit leaves a transaction unfinished, as when a node's routes are outdated.
+    using _apart = vi.spyOn(TransactionRouter.prototype, "shareGroup").mockReturnValue(false);
     using spy = vi.spyOn(ShardTransactions.prototype, "handle");
     spy.mockImplementation(function (this: ShardTransactions, ...given) {
       const isResolving = ["resolve", "recover"].includes(given[0].type);
