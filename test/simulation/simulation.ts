@@ -456,7 +456,7 @@ class Simulation {
         await lifecycle.deactivate();
       } catch (error) {
         this.world.trace(`does not leave yet: ${messageOf(error)}`);
-        if (!this.callers.isRunning) this.tasks.tenants?.findSuccessor(owner);
+        if (!this.callers.isRunning) this.tasks.findSuccessor(owner);
         await this.time.pause(owner, 200);
       }
     }

@@ -1,6 +1,7 @@
 /** Selects and runs the background tasks of a simulation. */
 import { isInMemory } from "../../../ts/base/durability.ts";
 import { TRANSACTION_IDS_KEYSPACE } from "../../../ts/calls/transactions/ids.ts";
+import { RaftKVFunctions } from "../../../ts/node/api/raft-kv.ts";
 import type { Calls, Ids } from "../calls.ts";
 import { BackupChecker } from "../invariants/backup.ts";
 import type { ObservationChecker } from "../invariants/committed-reads.ts";
@@ -20,7 +21,7 @@ import type { World } from "../world.ts";
 import { Backups, RESTORED, restoredModule } from "./backups.ts";
 import { ListingTasks } from "./listings.ts";
 import { Operator } from "./operator.ts";
-import { type AnyNode, type Task, TaskRunner } from "./runner.ts";
+import { type AnyNode, type Task, TaskRunner, takesGroups } from "./runner.ts";
 import { ScheduleTasks } from "./schedules.ts";
 import { staleLeaderTask } from "./stale-leaders.ts";
 import { TENANTS, TenantTasks } from "./tenants.ts";
@@ -151,6 +152,16 @@ export class BackgroundTasks {
       `${found?.settings.keyspace}`.startsWith(name),
     );
     return isPart || this.isOfTenants(group) || (passes && this.workers.areFew);
+  }
+
+  /** A process cannot leave until another has its modules. */
+  findSuccessor(leaving: Owner): void {
+    const { owner, lifecycle, fleet } =
+      this.run.nodes.find((it) => it.owner !== leaving && takesGroups(it)) ?? {};
+    if (owner === undefined || lifecycle === undefined || fleet === undefined) return;
+    const heir = { owner, fleet, kv: new RaftKVFunctions(lifecycle) };
+    for (const modules of [this.workers, this.tenants])
+      void this.run.world.time.as(owner, async () => modules?.bequeath(leaving, heir));
   }
 
   /** Whether a group has no other shards than those of tenants. */

@@ -105,13 +105,11 @@ export class TenantTasks {
     checkCallOrder(this.calls.all, values);
   }
 
-  /** A process cannot leave until another has its modules. */
-  findSuccessor(leaving: Owner): void {
-    const heir = this.tasks.nodes.find((it) => it.owner !== leaving && takesGroups(it));
-    if (heir?.lifecycle === undefined) return;
-    const program = { kv: new RaftKVFunctions(heir.lifecycle), owner: heir.owner };
-    for (const name of this.modules.get(leaving) ?? [])
-      void this.world.time.as(heir.owner, () => this.bindLate(program, name));
+  /** Binds the modules of a process that leaves on another. */
+  async bequeath(leaving: Owner, heir: Program): Promise<void> {
+    await Promise.all(
+      [...(this.modules.get(leaving) ?? [])].map((name) => this.bindLate(heir, name)),
+    );
   }
 
   /** Call once the cluster has converged. */

@@ -53,6 +53,11 @@ export class Workers {
     if (!this.tasks.nodes.some(isAble)) await this.employ(site);
   }
 
+  /** Binds the modules of a process that leaves on another, if that lacks them. */
+  async bequeath(leaving: Owner, heir: Program): Promise<void> {
+    if (this.known.get(leaving) && !this.has(heir)) await this.employ(heir);
+  }
+
   /** Whether a node reported `MODULE_NOT_BOUND` although it knows a node with the module. */
   isWronglyRefused({ lifecycle }: TaskProcess, module: string, error: unknown): boolean {
     if (!hasCode(error, "MODULE_NOT_BOUND") || !takesGroups({ lifecycle })) return false;
