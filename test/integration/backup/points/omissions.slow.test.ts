@@ -3,6 +3,7 @@ import { expect, it, vi } from "vitest";
 import { ClusterSource } from "../../../../ts/admin/backup/source.ts";
 import { listPoints } from "../../../../ts/backup/points/catalog.ts";
 import { expirePoints } from "../../../../ts/backup/points/expire.ts";
+import { BACKUP_OWNER_WAIT_MS } from "../../../../ts/base/limits.ts";
 import { TransactionRouter } from "../../../../ts/calls/transactions/router.ts";
 import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
 import { ShardTransactions } from "../../../../ts/shard/leader/transactions/shard-transactions.ts";
@@ -99,7 +100,8 @@ it("a lost shard stops only its own keyspace's points, even that of transaction 
       const view = await fleet.admin.status();
       return Date.parse(view.restorePoints?.last?.time ?? "") > since && view;
     },
-    30_000,
+    // A point in progress waits for the shard's idempotency keys, and fails before the next begins.
+    BACKUP_OWNER_WAIT_MS + 30_000,
   );
   expect(status.warnings).toContainEqual(expect.stringContaining(`points leave out ${name}`));
   expect(metricOf(await fleet.metrics(), "restore_point_omitted_keyspaces")).toBe(1);
