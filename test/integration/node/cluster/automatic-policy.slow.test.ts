@@ -3,11 +3,12 @@ import { randomBytes } from "node:crypto";
 import { expect, test } from "vitest";
 import { type RaftKVNode, SplitMergePolicy } from "../../../../ts/index.ts";
 import { waitForView } from "../../dashboard/support/stream.ts";
+import { waitForGroups } from "../sharing/support.ts";
 import { startCluster } from "../support/cluster.ts";
 import { coreOf } from "../support/internals.ts";
 import { counterModule, mapModule } from "../support/modules.ts";
 import { openNode, QUICK, scratchDirectory } from "../support/nodes.ts";
-import { fleetOf, waitForPlacement } from "../support/placement.ts";
+import { waitForPlacement } from "../support/placement.ts";
 import { eventually, waitForShards } from "../support/waiting.ts";
 
 async function decisionsOf(node: RaftKVNode, count: number): Promise<string[]> {
@@ -81,10 +82,13 @@ test("keyspaces start with one leader, and the shards of an explicit policy merg
   for (const [at, name] of names.entries())
     await nodes[at % 3]?.kv.openKeyspace(name, counterModule);
   for (const { kv } of nodes) for (const name of names) await kv.openKeyspace(name, counterModule);
+  // One that starts in another group, because its module is new, moves in once all have it.
+  await waitForGroups(node, names, 1);
   await waitForPlacement(nodes);
-  const leaders = names.map((name) => fleetOf(node).groups.get(`${name}_0`)?.members[0]);
+  const leaders = names.map((name) => coreOf(node).group(`${name}_0`)?.members[0]);
   expect(new Set(leaders)).toEqual(new Set([coreOf(node).nodeId]));
-  expect((await node.fleet.admin.status()).decisions).toEqual([]);
+  const { decisions = [] } = await node.fleet.admin.status();
+  expect(decisions.filter(({ kind }) => kind !== "move")).toEqual([]);
 
   const fixed = await node.kv.openKeyspace("fixed", counterModule, null, {
     minShards: 2,
@@ -100,7 +104,7 @@ test("keyspaces start with one leader, and the shards of an explicit policy merg
   for (let key = 0; key < 20; key++) sum += (await fixed.query(key, "get")) ?? 0;
   expect(sum).toBe(added);
   for (const one of nodes) {
-    expect((await decisionsOf(one, 1)).filter((it) => it.startsWith("merged"))).not.toEqual([]);
+    await expect.poll(() => decisionsOf(one, 1)).toContainEqual(expect.stringMatching(/^merged/));
     expect((await one.kv.getKeyspacePolicy("fixed"))?.isAutomatic()).toBe(true);
   }
 });
