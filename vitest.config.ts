@@ -10,6 +10,10 @@ const HANGS_AFTER_MS = 600_000;
 /** vitest's default of one second is too short on a busy machine. */
 const POLLS_FOR_MS = 60_000;
 
+/** A chaos run keeps several processes busy, and its bounds on progress fail if they starve each other. */
+const CHAOS = "test/chaos/*.{slow,long}.test.ts";
+const CHAOS_PROCESSES = 4;
+
 /** Runs isolated files first, because shared workers are not kept alive while they wait. */
 class SharedLast extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -55,7 +59,18 @@ export default defineConfig({
   test: {
     sequence: { sequencer: SharedLast },
     projects: [
-      project({ name: "alone", include: ["test/**/*.test.ts"], exclude: [...pure, ...SKIPPED] }),
+      project({
+        name: "alone",
+        include: ["test/**/*.test.ts"],
+        exclude: [...pure, CHAOS, ...SKIPPED],
+      }),
+      project({
+        name: "chaos",
+        include: [CHAOS],
+        exclude: SKIPPED,
+        maxWorkers: Math.ceil(PROCESSES_MAX / CHAOS_PROCESSES),
+        sequence: { groupOrder: 1 },
+      }),
       project({ name: "shared", include: pure, exclude: SKIPPED, isolate: false }),
     ],
   },
