@@ -159,9 +159,9 @@ export class BackgroundTasks {
     const { owner, lifecycle, fleet } =
       this.run.nodes.find((it) => it.owner !== leaving && takesGroups(it)) ?? {};
     if (owner === undefined || lifecycle === undefined || fleet === undefined) return;
-    const heir = { owner, fleet, kv: new RaftKVFunctions(lifecycle) };
+    const successor = { owner, fleet, kv: new RaftKVFunctions(lifecycle) };
     for (const modules of [this.workers, this.tenants])
-      void this.run.world.time.as(owner, async () => modules?.bequeath(leaving, heir));
+      void this.run.world.time.as(owner, async () => modules?.bindOnSuccessor(leaving, successor));
   }
 
   /** Whether a group has no other shards than those of tenants. */

@@ -106,9 +106,9 @@ export class TenantTasks {
   }
 
   /** Binds the modules of a process that leaves on another. */
-  async bequeath(leaving: Owner, heir: Program): Promise<void> {
+  async bindOnSuccessor(leaving: Owner, successor: Program): Promise<void> {
     await Promise.all(
-      [...(this.modules.get(leaving) ?? [])].map((name) => this.bindLate(heir, name)),
+      [...(this.modules.get(leaving) ?? [])].map((name) => this.bindLate(successor, name)),
     );
   }
 

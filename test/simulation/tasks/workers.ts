@@ -54,8 +54,8 @@ export class Workers {
   }
 
   /** Binds the modules of a process that leaves on another, if that lacks them. */
-  async bequeath(leaving: Owner, heir: Program): Promise<void> {
-    if (this.known.get(leaving) && !this.has(heir)) await this.employ(heir);
+  async bindOnSuccessor(leaving: Owner, successor: Program): Promise<void> {
+    if (this.known.get(leaving) && !this.has(successor)) await this.employ(successor);
   }
 
   /** Whether a node reported `MODULE_NOT_BOUND` although it knows a node with the module. */
