@@ -50,7 +50,7 @@ export interface PlannedKeyspace extends SiteKeyspace {
   readonly generatesCalls?: boolean | undefined;
   /** Recognizes a command that never changes its key. */
   readonly isCheck?: ((argument: unknown) => boolean) | undefined;
-  /** Set for a store, whose writes and reads the caller can understand. */
+  /** @internal Set for a store, whose writes and reads the caller can understand. */
   readonly puts?: Pick<ValuePerKey, "asPut" | "valueQuery"> | undefined;
   /** Its declared indexes, according to the local directory. */
   readonly indexes?: IndexSet | undefined;

@@ -127,9 +127,10 @@ export class DeclaredIndexes {
   async enforceSuccessors(
     name: string,
     indexes: readonly IndexDefinition[],
-    { modelUpgrade }: ValuePerKey,
+    module: ValuePerKey,
   ): Promise<void> {
     const { context } = this;
+    const { modelUpgrade } = module;
     const keyspace = context.entryIfAny(name);
     if (modelUpgrade === undefined || keyspace === undefined) return;
     const enforced = indexesOf(keyspace).indexes.filter(
