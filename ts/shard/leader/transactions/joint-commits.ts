@@ -48,7 +48,7 @@ class Run {
   isRepeated = false;
   /** The parts that have claimed their keys so far. */
   readonly parts: JointPart[] = [];
-  state: "claiming" | "staged" | "proposed" | "failed" = "claiming";
+  state: "claiming" | "staged" | "proposed" | "applied" | "failed" = "claiming";
   evaluation: Evaluation | undefined;
   /** The earliest expiry among its keys, and the shards' epochs of unique terms when it was staged. */
   firstExpiry = Number.POSITIVE_INFINITY;
@@ -83,7 +83,8 @@ class Run {
  * which also answers it if an earlier copy has committed.
  *
  * The attempts that arrive while a key is being committed are merged into the next run. Otherwise a
- * key that all processes use, such as a queue's head, would take a round for each process.
+ * key that all processes use, such as a queue's head, would take a round for each process. They
+ * start with the engine's next round, so that the callers who were just answered can join them.
  */
 export class JointCommits {
   private readonly engine: Engine;
@@ -95,7 +96,9 @@ export class JointCommits {
   private held: Run[] = [];
   /** The staged runs that wait for an entry, by Raft group. */
   private readonly ready = new Map<number, Run[]>();
-  /** The Raft groups whose ready runs have grown, and those whose round is due. */
+  /** The applied runs with contended keys, by Raft group. Attempts wait for them until the next round. */
+  private readonly gathering = new Map<number, Run[]>();
+  /** The Raft groups whose ready runs or waiting attempts have grown, and those whose round is due. */
   private readonly grown = new Set<number>();
   private readonly due = new Set<number>();
   private readonly batcher = new Batcher(() => this.advance());
@@ -127,13 +130,18 @@ export class JointCommits {
     if (shards.length < request.parts.length) this.fail(new Run([attempt]), APART);
     else {
       const holder = this.holderFor(attempt);
-      if (holder !== undefined && isMergeable(request)) holder.waiting.push(attempt);
+      if (holder !== undefined && isMergeable(request)) this.waitFor(holder, attempt);
       else this.claimNext(new Run([attempt]), 0);
     }
     return outcome;
   }
 
-  /** A run that has one of the attempt's keys. It waits for nothing but its check and its entry. */
+  private waitFor(holder: Run, attempt: Attempt): void {
+    holder.waiting.push(attempt);
+    if (holder.state === "applied") this.reconsider(attempt.group);
+  }
+
+  /** A run that has one of the attempt's keys. It waits for nothing but its check, its entry or a round. */
   private holderFor({ request: { parts, keys }, shards }: Attempt): Run | undefined {
     let from = 0;
     for (const [at, [, count]] of parts.entries()) {
@@ -203,7 +211,11 @@ export class JointCommits {
       if (reply.type === "failed") refuse(attempt, reply);
       else attempt.reply(reply);
     }
-    this.startWaiting(run);
+    if (isApplied && attempts.length + run.waiting.length > 1) {
+      run.state = "applied";
+      this.gathering.getOrInsert(run.first.group, []).push(run);
+      this.reconsider(run.first.group);
+    } else this.startWaiting(run);
   }
 
   /**
@@ -241,7 +253,7 @@ export class JointCommits {
   }
 
   private advance(): void {
-    const { held, grown, due, ready } = this;
+    const { held, grown, due, ready, gathering } = this;
     this.held = [];
     for (const shard of shardsOf(held)) shard.tick();
     for (const run of held) {
@@ -257,10 +269,19 @@ export class JointCommits {
       const isDue = due.delete(group);
       grown.delete(group);
       const onRound = () => this.roundDue(group);
-      if (!isDue && runs[0]?.home.awaitsRound(runs.length, onRound)) continue;
+      const applied = gathering.get(group) ?? [];
+      const count = applied.reduce((sum, { waiting }) => sum + waiting.length, runs.length);
+      if (!isDue && (runs[0] ?? applied[0])?.home.awaitsRound(count, onRound)) continue;
       ready.delete(group);
+      gathering.delete(group);
+      for (const run of applied) this.startWaiting(run);
       guarded(runs, () => this.proposeAll(runs));
     }
+  }
+
+  private reconsider(group: number): void {
+    this.grown.add(group);
+    this.batcher.add();
   }
 
   private roundDue(group: number): void {

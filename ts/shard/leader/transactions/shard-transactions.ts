@@ -283,7 +283,7 @@ export class ShardTransactions {
 
   /** See `KeyQueues.awaitsRound`. */
   awaitsRound(attempts: number, onRound: () => void): boolean {
-    return this.context.queues.awaitsRound(attempts, onRound);
+    return this.isLeading && this.context.queues.awaitsRound(attempts, onRound);
   }
 
   /** Hands the sections of joint parts to `proposer`, as the shard's next entry. */
