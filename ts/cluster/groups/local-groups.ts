@@ -122,6 +122,11 @@ export class LocalGroups {
   /** Binds a module, so that its groups can be opened. */
   bind(module: string, build: BuildMachine): void {
     this.builders.set(module, build);
+    this.bindingsChanged();
+  }
+
+  /** Reconciles at the end of the event-loop turn. */
+  bindingsChanged(): void {
     this.bindings.addForTurn();
   }
 

@@ -207,6 +207,7 @@ export class KeyspaceService extends KeyspaceAccess {
     this.checkShardNamesFree(name);
     const own = pickOverrides(options);
     checkElectionTimeout(this.core.settings, own);
+    const isOrdered = options.ordered || this.keyspaces.get(name).module?.startsOrdered;
     await this.directory({
       type: "register",
       name,
@@ -216,7 +217,7 @@ export class KeyspaceService extends KeyspaceAccess {
         ...own,
         isKept: true,
         ...labels,
-        ...(options.ordered && { ordered: true }),
+        ...(isOrdered && { ordered: true }),
       },
       token,
       ...this.ownership(),

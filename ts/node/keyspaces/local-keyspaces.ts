@@ -195,7 +195,7 @@ export class LocalKeyspaces implements KeyspacesPort {
       shards.rebind(keyspace);
     }
     await this.core.announce(this.upgrades.announcement(name, keyspace.module ?? code.module));
-    this.core.groups.reconcile();
+    this.core.groups.bindingsChanged();
   }
 
   /** Keeps a binding for `init`. As in `rebind`, the same module keeps its hook and options. */

@@ -270,6 +270,7 @@ export const queueModule: ValuePerKey<
   kind: "a queue",
   builtInVersion: 1,
   generatesCalls: true,
+  startsOrdered: true,
   isReplayable: (command) => (command as QueueCommand | null)?.type === "enqueue",
   restoreMarker: RESTORE_KEY,
   jobCounter: { key: HEAD_KEY, count: countJobs },

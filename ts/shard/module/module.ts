@@ -137,6 +137,8 @@ export interface ValuePerKey<
   };
   /** @internal The default of `localReads`, which also applies where a member hosts the module. */
   readonly readsLocally?: boolean | undefined;
+  /** @internal Makes a new keyspace `ordered`, which saves changing the option afterwards. */
+  readonly startsOrdered?: boolean | undefined;
   /** @internal A query whose result is the value itself, which the leader's engine can answer. */
   readonly valueQuery?: string | undefined;
   /**
