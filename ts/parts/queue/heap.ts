@@ -55,11 +55,12 @@ function sizeOf(state: Pick<QueueState, HeapName>, heap: HeapName): number {
 
 /** Counts the items with at most this rank, stopping at `limit`. */
 export function countUpTo(
-  { entries, ...state }: QueueState,
+  state: QueueState,
   heap: HeapName,
   rank: number,
   limit: number,
 ): number {
+  const { entries } = state;
   const positions = [0];
   let count = 0;
   for (
