@@ -1,5 +1,5 @@
 /** The producer's side of the jobs that transactions add (docs/internals/queues.md). */
-import { randomUUID } from "node:crypto";
+import { randomUUIDv7 } from "node:crypto";
 import { within } from "../../base/flow/deadline.ts";
 import {
   type JobDispatch,
@@ -47,7 +47,8 @@ export class TransactionJobs {
 
   /** Returns the key and the command that add a job. @throws `INVALID_OPTION` or `DATA_CLONE` */
   prepare(data: unknown, options: JobOptions | undefined): Write {
-    const random = randomUUID();
+    // Ids in time order are neighbours in the archive's ordered index, which makes eviction cheaper.
+    const random = randomUUIDv7();
     // Validates the options as given.
     if (options !== undefined) newJob(undefined, options);
     const job = this.connection.newJob(data, { ...options, id: options?.id ?? random });
@@ -56,7 +57,7 @@ export class TransactionJobs {
 
   /** Prepares another job like an earlier one, without encoding its data again. */
   prepareLike({ job, place }: Enqueue): Write {
-    const random = randomUUID();
+    const random = randomUUIDv7();
     // Only a job with a custom id has a place.
     if (place !== undefined) return this.register(job, random);
     const [record, id, delay, priority] = unpackJob(job);
