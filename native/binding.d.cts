@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (4ad300af2b69a43f) by `npm run build`. Private.
+// Generated from crates/addon/src (3e4c4d862bb07c21) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -634,6 +634,8 @@ export interface NativeListenOptions {
   advertise: string | null
   /** Null disables encryption. */
   tls: NativeTls | null
+  /** The rights of each role in `tls`. */
+  roles: Array<NativeRights>
 }
 
 /** A node id and its address. */
@@ -680,6 +682,14 @@ export interface NativeOptions {
   eventQueueBytesMax: number
   /** The byte limit for one call of `onEvents`. A call always gets at least one whole event. */
   eventBatchBytesMax: number
+}
+
+/** The keyspaces of a role, by name. "*" means all. */
+export interface NativeRights {
+  /** The keyspaces that it may read, including those that it may write. */
+  read: Array<string>
+  /** The keyspaces that it may write. */
+  write: Array<string>
 }
 
 /** The status of a native shard. */
@@ -816,6 +826,8 @@ export interface NativeTls {
   ca: string
   /** Authorities that are trusted only for connections from clients. May be empty. */
   clientCa: string
+  /** Like `clientCa`, for each role. */
+  roleCas: Array<string>
   /** This node's certificate. */
   cert: string
   /** This node's private key. */
@@ -843,9 +855,9 @@ export declare function orderedKey(key: Uint8Array): Buffer | null
 
 /**
  * Derives certificates accepted by every node that shares one of these 32-byte seeds. Peers that
- * share only one of `clientSeeds` are accepted as clients.
+ * share only one of `clientSeeds`, or of a role's seeds, are accepted as clients.
  */
-export declare function sharedTls(seeds: Uint8Array, clientSeeds: Uint8Array): NativeTls
+export declare function sharedTls(seeds: Uint8Array, clientSeeds: Uint8Array, roles: Array<Buffer>): NativeTls
 
 /** Returns the package version that this binary was built for. */
 export declare function version(): string

@@ -534,7 +534,7 @@ paths:
         default: { $ref: "#/components/responses/Failure" }
 components:
   securitySchemes:
-    token: { type: http, scheme: bearer, description: The node's admin.dataToken. }
+    token: { type: http, scheme: bearer, description: The node's admin.dataToken or the secret of a role. }
   schemas:
     Value:
       description: >-
@@ -637,7 +637,8 @@ components:
           example: { keys: [[visits, home]], next: null }
     Failure:
       description: >-
-        400 for an invalid request or an exception in the module, 401 for wrong credentials, 404 for
+        400 for an invalid request or an exception in the module, 401 for wrong credentials, 403 for a
+        request outside the caller's role, 404 for
         an unknown keyspace, 503 or 504 for a temporary failure, and 500 for an internal error.
       content:
         application/json:

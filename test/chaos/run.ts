@@ -26,6 +26,7 @@ import { checkProgress } from "./progress.ts";
 import { PointDestination } from "./restore-points.ts";
 import { automatic, Sharing } from "./sharing.ts";
 import { archiveOptions } from "./shop/backups/archive.ts";
+import { ROLE_VARIABLES } from "./shop/features/auditor.ts";
 import { shopPolicies } from "./shop/shop.ts";
 import { ShopSupervisor } from "./shop/supervisor.ts";
 import { ChaosNode, EARLIER } from "./support/chaos-node.ts";
@@ -165,7 +166,7 @@ class Run implements ChaosCluster {
       const zone = at < settings.nodes ? ("abc"[at % 3] as string) : "callers";
       const own = settings.shop && EARLIER === undefined && archiveOptions(testbed.directory);
       if (points === undefined)
-        return new ChaosNode(at, zone, nodeEnv, { seeds, ...OPTIONS, ...own });
+        return new ChaosNode(at, zone, this.withRoles(nodeEnv), { seeds, ...OPTIONS, ...own });
       const environment = { ...nodeEnv.environment, ...points.environment };
       const options = { seeds, ...OPTIONS, backup: points.option, workflowLockPeriod: 5_000 };
       return new ChaosNode(at, zone, { ...nodeEnv, environment }, options);
@@ -243,11 +244,17 @@ class Run implements ChaosCluster {
     }
   }
 
+  /** The shop's cluster has a secret and a role, unless some of its members run 0.5.0. */
+  private withRoles(nodeEnv: ChaosNode["nodeEnv"]): ChaosNode["nodeEnv"] {
+    if (!this.settings.shop || EARLIER !== undefined) return nodeEnv;
+    return { ...nodeEnv, environment: { ...nodeEnv.environment, ...ROLE_VARIABLES } };
+  }
+
   async startInstance(options: ProcessOptions): Promise<ChaosNode> {
     const index = this.nodes.length;
     const seeds = this.serving().map(({ address }) => address);
     const zone = "abc"[Math.floor(this.random() * 3)] as string;
-    const nodeEnv = this.testbed.nodeEnvs[index]!;
+    const nodeEnv = this.withRoles(this.testbed.nodeEnvs[index]!);
     this.instance = new ChaosNode(index, zone, nodeEnv, { seeds, ...OPTIONS, ...options });
     this.instance.build = undefined;
     await this.instance.activate();

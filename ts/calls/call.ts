@@ -146,6 +146,8 @@ export interface ClientContext {
   missed(): void;
   /** The known reason why a route cannot be served, such as `MODULE_NOT_BOUND`. */
   absence(route: number): RaftKVError | undefined;
+  /** The error for a command that this client's role may not send. */
+  denial?(route: number): RaftKVError;
   /** Is this node's replica of a group the only one, and unreadable? */
   isRuined?(group: number): boolean;
   /** The groups whose preferred leader is this node, but which it does not lead. */

@@ -380,14 +380,14 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
    * them from the node's secret.
    */
   async serve(settings: AdminSettings): Promise<AdminServer> {
-    const { secret } = this.settings;
+    const { secret, roles } = this.settings;
     if (secret === undefined || settings.tls !== undefined) {
-      return this.listen(settings, adminRoutes(this));
+      return this.listen(settings, adminRoutes(this), roles);
     }
     // Inherit instead of spreading, which would drop the non-enumerable tokens.
     const tls = { value: await secret.certificates() };
     const secured: AdminSettings = Object.create(settings, { tls });
-    return this.listen(secured, adminRoutes(this));
+    return this.listen(secured, adminRoutes(this), roles);
   }
 
   /** Starts a dashboard-only server, which the caller must close. */
@@ -395,9 +395,9 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     return this.listen(settings, dashboardServerRoutes(this, hasData));
   }
 
-  private async listen(settings: AdminSettings, routes: readonly Route[]): Promise<AdminServer> {
+  private async listen(settings: AdminSettings, routes: readonly Route[], roles?: NodeSettings["roles"]): Promise<AdminServer> {
     const { logger = consoleLogger("admin"), logLevel } = this.settings;
-    const server = await AdminServer.listen(settings, routes);
+    const server = await AdminServer.listen(settings, routes, roles);
     server.saveToken((message) => new NodeLog(logger, logLevel).write("warn", message));
     this.dashboard.enable();
     return server;

@@ -8,7 +8,7 @@ use napi::{
     bindgen_prelude::{Buffer, Either, Null, Object},
 };
 use napi_derive::napi;
-use raft_kv_engine::{CallResponse, ListenOptions, TlsOptions};
+use raft_kv_engine::{CallResponse, ListenOptions, RoleRights, TlsOptions};
 
 use crate::{
     arguments::{integer_between, member_or_client, node, nodes},
@@ -26,12 +26,23 @@ pub struct NativeTls {
     pub ca: String,
     /// Authorities that are trusted only for connections from clients. May be empty.
     pub client_ca: String,
+    /// Like `clientCa`, for each role.
+    pub role_cas: Vec<String>,
     /// This node's certificate.
     pub cert: String,
     /// This node's private key.
     pub key: String,
     /// The name expected in every node's certificate. Defaults to the dialled host.
     pub server_name: Either<String, Null>,
+}
+
+/// The keyspaces of a role, by name. "*" means all.
+#[napi(object, object_to_js = false)]
+pub struct NativeRights {
+    /// The keyspaces that it may read, including those that it may write.
+    pub read: Vec<String>,
+    /// The keyspaces that it may write.
+    pub write: Vec<String>,
 }
 
 /// Where to listen for other nodes.
@@ -43,6 +54,8 @@ pub struct NativeListenOptions {
     pub advertise: Either<String, Null>,
     /// Null disables encryption.
     pub tls: Either<NativeTls, Null>,
+    /// The rights of each role in `tls`.
+    pub roles: Vec<NativeRights>,
 }
 
 fn into_option<T>(value: Either<T, Null>) -> Option<T> {
@@ -58,6 +71,16 @@ impl From<NativeListenOptions> for ListenOptions {
             listen: options.listen,
             advertise: into_option(options.advertise),
             tls: into_option(options.tls).map(Into::into),
+            roles: options.roles.into_iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl From<NativeRights> for RoleRights {
+    fn from(rights: NativeRights) -> Self {
+        Self {
+            read: rights.read.into_iter().collect(),
+            write: rights.write.into_iter().collect(),
         }
     }
 }
@@ -67,6 +90,7 @@ impl From<NativeTls> for TlsOptions {
         Self {
             ca: tls.ca.into(),
             client_ca: tls.client_ca.into(),
+            role_cas: tls.role_cas.into_iter().map(Into::into).collect(),
             certificate: tls.cert.into(),
             key: tls.key.into(),
             server_name: into_option(tls.server_name),
@@ -75,24 +99,30 @@ impl From<NativeTls> for TlsOptions {
 }
 
 /// Derives certificates accepted by every node that shares one of these 32-byte seeds. Peers that
-/// share only one of `clientSeeds` are accepted as clients.
+/// share only one of `clientSeeds`, or of a role's seeds, are accepted as clients.
 #[napi(catch_unwind)]
-pub fn shared_tls(seeds: &[u8], client_seeds: &[u8]) -> Result<NativeTls> {
-    let (seeds, rest) = seeds.as_chunks::<32>();
-    let (client_seeds, client_rest) = client_seeds.as_chunks::<32>();
-    if !rest.is_empty() || !client_rest.is_empty() {
-        return Err(invalid("each seed must be 32 bytes long"));
-    }
+pub fn shared_tls(seeds: &[u8], client_seeds: &[u8], roles: Vec<Buffer>) -> Result<NativeTls> {
+    let roles = roles.iter().map(|it| split_seeds(it));
+    let roles = roles.collect::<Result<Vec<_>>>()?;
     let tls =
-        TlsOptions::shared(seeds, client_seeds).map_err(|error| invalid(error.to_string()))?;
+        TlsOptions::shared_with_roles(split_seeds(seeds)?, split_seeds(client_seeds)?, &roles)
+            .map_err(|error| invalid(error.to_string()))?;
     let text = |pem: Vec<u8>| String::from_utf8_lossy(&pem).into_owned();
     Ok(NativeTls {
         ca: text(tls.ca),
         client_ca: text(tls.client_ca),
+        role_cas: tls.role_cas.into_iter().map(text).collect(),
         cert: text(tls.certificate),
         key: text(tls.key),
         server_name: tls.server_name.map_or(Either::B(Null), Either::A),
     })
+}
+
+fn split_seeds(bytes: &[u8]) -> Result<&[[u8; 32]]> {
+    match bytes.as_chunks::<32>() {
+        (seeds, []) => Ok(seeds),
+        _ => Err(invalid("each seed must be 32 bytes long")),
+    }
 }
 
 /// An RPC response and the identity of the node that sent it.

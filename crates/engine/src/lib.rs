@@ -54,6 +54,7 @@ pub use api::{Engine, ListenOptions, RunOutcome, StoredGroup};
 pub use api::{InspectedEntry, Inspection};
 pub use error::EngineError;
 pub use host::{LEASE_FOREVER, LogLevel, StateMachineHost, lease_ticks};
+pub use incoming::RoleRights;
 pub use lifecycle::{GroupStatus, MemberStatus, Role};
 pub use network::CallResponse;
 pub use node::{Durability, EngineOptions, ExistingGroups, Location, NodeIdentity, Work};

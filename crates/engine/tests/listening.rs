@@ -40,6 +40,7 @@ fn at(listen: &str) -> ListenOptions {
         listen: listen.into(),
         advertise: None,
         tls: None,
+        roles: Vec::new(),
     }
 }
 

@@ -27,6 +27,8 @@ pub struct TlsOptions {
     pub ca: Vec<u8>,
     /// CA certificates that are trusted only for inbound connections from clients. May be empty.
     pub client_ca: Vec<u8>,
+    /// Like `client_ca`, for each role. The handler learns the index of a client's role.
+    pub role_cas: Vec<Vec<u8>>,
     /// This node's certificate, followed by any intermediates.
     pub certificate: Vec<u8>,
     /// This node's private key.

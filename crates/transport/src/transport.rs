@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::transport::{Certificate, Identity as Credentials, Server, ServerTlsConfig};
 
-use crate::connecting::{Connector, MemberVerifier};
+use crate::connecting::{Connector, CredentialVerifier};
 use crate::error::{CallError, TransportError, with_causes};
 use crate::handler::Handler;
 use crate::incoming::{self, Acceptor};
@@ -78,11 +78,11 @@ fn server(tls: Option<&TlsOptions>) -> Result<Server, TransportError> {
     let Some(tls) = tls else {
         return Ok(server);
     };
+    let trusted = [&tls.ca, &tls.client_ca].into_iter().chain(&tls.role_cas);
+    let trusted: Vec<&[u8]> = trusted.map(Vec::as_slice).collect();
     let config = ServerTlsConfig::new()
         .identity(Credentials::from_pem(&tls.certificate, &tls.key))
-        .client_ca_root(Certificate::from_pem(
-            [&tls.ca[..], &tls.client_ca[..]].join(&b'\n'),
-        ))
+        .client_ca_root(Certificate::from_pem(trusted.join(&b'\n')))
         .client_auth_optional(false);
     server
         .tls_config(config)
@@ -123,10 +123,10 @@ impl Transport {
     ) -> Result<Self, TransportError> {
         validate_options(&options)?;
         let server = server(options.tls.as_ref())?;
-        let members = MemberVerifier::new(options.tls.as_ref())?;
+        let credentials = CredentialVerifier::new(options.tls.as_ref())?;
         let (listener, address) = listen(&options.listen)?;
         let transport = Self::start(&options, address, handler, runtime)?;
-        let serving = serve(&transport.core, server, members, listener).map_err(|error| {
+        let serving = serve(&transport.core, server, credentials, listener).map_err(|error| {
             TransportError::CannotListen {
                 address: options.listen,
                 reason: error.to_string(),
@@ -374,13 +374,13 @@ impl Drop for Transport {
 fn serve(
     core: &Arc<Core>,
     server: Server,
-    members: MemberVerifier,
+    credentials: CredentialVerifier,
     listener: StdListener,
 ) -> io::Result<JoinHandle<()>> {
     let _context = core.runtime.enter();
     let listener = TcpListener::from_std(listener)?;
     let connections = incoming::connections(listener, core.clone());
-    let service = LinkServer(Acceptor::new(core.clone(), members));
+    let service = LinkServer(Acceptor::new(core.clone(), credentials));
     let serving = core.clone();
     Ok(core.spawn(async move {
         let closed = serving.until_closed();

@@ -109,6 +109,64 @@ async fn either_secret_admits_a_client() {
     assert_eq!(refusal(&client(0), &member).await, Some(RefusalReason::Tls));
 }
 
+/// A member with two roles, of which the second is rotating its secret. It answers with the role.
+fn member_with_roles() -> TestNode {
+    let roles: [&[[u8; 32]]; 2] = [&[[3; 32]], &[[4; 32], [5; 32]]];
+    let tls = TlsOptions::shared_with_roles(&[SECRET], &[CLIENT_SECRET], &roles).unwrap();
+    let member = start_with(TransportOptions {
+        tls: Some(tls),
+        ..options(1)
+    });
+    *member.handler.on_call.lock() =
+        Arc::new(|from, _, _| future::ok(format!("{:?}", from.role).into()).boxed());
+    member
+}
+
+#[tokio::test]
+async fn a_clients_secret_decides_its_role() {
+    let member = member_with_roles();
+    for (secret, role) in [
+        (1, None),
+        (2, None),
+        (3, Some(0)),
+        (4, Some(1)),
+        (5, Some(1)),
+    ] {
+        let mut options = secured(FIRST_CLIENT_NODE + u64::from(secret), [secret; 32], &[]);
+        // A member's chain is public, so its mere presence must not count.
+        let public = TlsOptions::shared(&[SECRET], &[CLIENT_SECRET]).unwrap();
+        (options.tls.as_mut().unwrap().certificate).extend(public.certificate);
+        let client = client_with(&options);
+        let expected = Ok(Bytes::from(format!("{role:?}")));
+        assert_eq!(call(&client, &member).await, expected);
+    }
+    let outsider = start_with(secured(2, [3; 32], &[]));
+    assert_eq!(refusal(&outsider, &member).await, Some(RefusalReason::Tls));
+}
+
+#[tokio::test]
+async fn a_role_outlasts_a_second_hello() {
+    let member = member_with_roles();
+    let mut options = secured(FIRST_CLIENT_NODE, [3; 32], &[]);
+    let cluster = std::mem::take(&mut options.identity.cluster);
+    let client = client_with(&options);
+    let peer = client.peer(&member);
+    peer.call(1, Bytes::new(), soon()).await.unwrap();
+    client.transport.set_cluster(cluster).unwrap();
+    assert_eq!(peer.call(1, Bytes::new(), soon()).await.unwrap(), "Some(0)");
+}
+
+#[tokio::test]
+async fn a_connected_clients_id_is_closed_to_other_roles() {
+    let member = member_with_roles();
+    let owner = client_with(&secured(FIRST_CLIENT_NODE, CLIENT_SECRET, &[]));
+    let peer = owner.peer(&member);
+    peer.call(1, Bytes::new(), soon()).await.unwrap();
+    let other = client_with(&secured(FIRST_CLIENT_NODE, [3; 32], &[]));
+    assert!(call(&other, &member).await.is_err());
+    assert_eq!(peer.call(1, Bytes::new(), soon()).await.unwrap(), "None");
+}
+
 #[tokio::test]
 async fn a_client_secret_does_not_make_a_member_in_either_direction() {
     let member = start_with(secured(1, SECRET, &[CLIENT_SECRET]));

@@ -33,6 +33,7 @@ impl Authority {
         TlsOptions {
             ca: self.0.pem().into_bytes(),
             client_ca: Vec::new(),
+            role_cas: Vec::new(),
             certificate: certificate.pem().into_bytes(),
             key: key.serialize_pem().into_bytes(),
             server_name: server_name.map(ToOwned::to_owned),

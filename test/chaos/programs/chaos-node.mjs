@@ -336,6 +336,7 @@ let client;
 let jobs;
 let indexed;
 let shop;
+let auditorClient;
 
 function stopWork() {
   return Promise.all([work, transactions, jobs, indexed, shop].map((it) => it?.stop()));
@@ -397,7 +398,14 @@ serve(node, {
     const { Workload } = await import("../shop/workload.ts");
     if (settings.role === "client")
       client ??= await connect({ seeds: options.seeds, localReads: true, logger: loggerOf() });
-    shop ??= await Workload.open(settings, { node: client ?? node, now });
+    const clientSecret = process.env.RAFT_KV_ROLE_AUDITOR_SECRET;
+    const auditor = async () => {
+      auditorClient ??= await connect({ seeds: options.seeds, clientSecret, logger: loggerOf() });
+      auditorClient.unref();
+      return auditorClient.kv;
+    };
+    const ports = { node: client ?? node, now, ...(clientSecret && { auditor }) };
+    shop ??= await Workload.open(settings, ports);
     shop = await shop.with(settings);
     shop.start();
   },

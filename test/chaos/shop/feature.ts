@@ -1,5 +1,5 @@
 /** What a feature of the shop consists of, and helpers for writing one. */
-import { RaftKVError } from "raft-kv";
+import { RaftKVError, type RaftKVFunctions } from "raft-kv";
 import type { ReadonlyBooks } from "./books.ts";
 import type { Catalog } from "./catalog.ts";
 import type { Journal, Role } from "./journal.ts";
@@ -19,6 +19,8 @@ export interface Caller {
   /** Nanoseconds on a clock that all processes share and that no fault moves. */
   now(): number;
   metrics(): Promise<string>;
+  /** A client with the auditor's role, if the cluster has roles. */
+  readonly auditor: (() => Promise<RaftKVFunctions>) | undefined;
   /** Records that one of the feature's `milestones` has happened. */
   reach(milestone: string): void;
   hasReached(milestone: string): boolean;
@@ -44,6 +46,8 @@ export type Invariant = (books: ReadonlyBooks, journal: Journal) => Iterable<str
 export interface Feature {
   /** It fails on 0.5.0, so its actions and services start only when a rolling upgrade has ended. */
   readonly needsThisBuild?: boolean;
+  /** It runs only in a cluster with roles, which a rolling upgrade and a fresh node are not. */
+  readonly needsRoles?: boolean;
   /** It relies on earlier writes without a transaction, so it stops for an exact restore. */
   readonly stopsForRestore?: boolean;
   readonly actions?: Readonly<Record<string, Action>>;

@@ -33,6 +33,7 @@ export interface WorkloadSettings {
 export interface WorkloadPorts {
   readonly node: { readonly kv: RaftKVFunctions; metrics(): Promise<string> };
   now(): number;
+  readonly auditor?: Caller["auditor"];
 }
 
 /** Loops that start and stop together. A start waits until the previous loops have ended. */
@@ -100,19 +101,19 @@ export class Workload {
   private readonly features: readonly Feature[];
 
   private constructor(process: Process, settings: WorkloadSettings) {
-    const { shop, node, now, current } = process;
+    const { shop, node, now, current, auditor } = process;
     const { identity } = current;
     // During a restore, only the snapshot itself can be judged. Jobs are read outside of it.
     const audit = settings.isRestoring
       ? () => checkShop(shop, new Journal(), alwaysWithout(["packing"]))
       : () => checkShop(shop, identity.journal);
-    const caller: Caller = { ...identity, shop, now, metrics: () => node.metrics(), audit };
+    const caller: Caller = { ...identity, shop, now, metrics: () => node.metrics(), audit, auditor };
     this.caller = caller;
     this.process = process;
     this.settings = settings;
     this.features = FEATURES.filter(
       (it) =>
-        !(it.needsThisBuild && settings.isMixed) && !(it.stopsForRestore && settings.isRestoring),
+        !(it.needsRoles && auditor === undefined) && !(it.needsThisBuild && settings.isMixed) && !(it.stopsForRestore && settings.isRestoring),
     );
     const actions = this.features.flatMap((feature) => Object.entries(feature.actions ?? {}));
     const services = this.features.flatMap((feature) => Object.entries(feature.services ?? {}));

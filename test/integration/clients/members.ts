@@ -13,6 +13,15 @@ import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
 
 export const SECRET = "the-secret-of-the-members";
 export const CLIENT_SECRET = "the-secret-of-the-clients";
+/** Billing is in the middle of a rotation. */
+export const ROLES = {
+  analyst: { secret: "the-secret-of-the-analyst", read: ["orders", "counts", "mail"] },
+  billing: {
+    secret: ["the-new-secret-of-billing", "the-old-secret-of-billing"],
+    read: ["orders", "counts"],
+    write: ["invoices", "mail"],
+  },
+} as const;
 export const ONE_SHARD = { maxShards: 1 };
 
 const clients: RaftKVClient[] = [];

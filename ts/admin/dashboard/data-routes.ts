@@ -20,6 +20,7 @@ export function dataRoutes(ports: () => QueuePorts): Route[] {
     method: "POST",
     path,
     access: "data",
+    right: "read",
     answer: async ({ body }) => ({ json: (await read(body)) as Json }),
   });
   return [

@@ -10,15 +10,21 @@ import type { TLSSocket } from "node:tls";
 import { unquote } from "../../base/environment.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { type AdminSettings, isLoopback } from "../../config/options/admin-settings.ts";
+import type { Role } from "../../base/roles.ts";
+import type { RoleSettings } from "../../config/options/role-options.ts";
 import { tokenFile } from "../../config/options/generated-credentials.ts";
 import type { Access, Route } from "./route.ts";
 
-/** Rejects an unauthorized request. @throws `ACCESS_DENIED` */
+/**
+ * Rejects an unauthorized request. If its token is a role's secret, it returns the role, and the
+ * caller must check its rights. @throws `ACCESS_DENIED`
+ */
 export function checkAccess(
   request: IncomingMessage,
   route: Route | undefined,
   settings: AdminSettings,
-): void {
+  roles: readonly RoleSettings[] = [],
+): Role | undefined {
   const { host, origin } = request.headers;
   if (isLoopback(settings.host) && !isLoopback(hostName(host ?? ""))) {
     throw denied("the Host header does not name this machine; connect to 127.0.0.1 or localhost");
@@ -28,6 +34,9 @@ export function checkAccess(
   }
   const access = route?.access ?? "operators";
   if (access === "anybody" || (settings.isTokenGenerated && route?.path === "/metrics")) return;
+  const token = unquote(bearerToken(request) ?? "");
+  const role = roles.find(({ secret }) => secret.includes(token));
+  if (role !== undefined) return role;
   const problem = denialReason(request, access, settings);
   if (problem === null) return;
   if (!settings.isTokenGenerated) throw denied(problem);
@@ -39,13 +48,17 @@ export function checkAccess(
   );
 }
 
+function bearerToken({ headers }: IncomingMessage): string | undefined {
+  return /^Bearer +(\S+)$/i.exec(headers.authorization ?? "")?.[1];
+}
+
 /** Returns `null` if the request has the required access. */
 function denialReason(
   request: IncomingMessage,
   access: Access,
   { token, readToken, dataToken, tls }: AdminSettings,
 ): string | null {
-  const given = /^Bearer +(\S+)$/i.exec(request.headers.authorization ?? "")?.[1];
+  const given = bearerToken(request);
   const hasReadToken = matchesToken(given, readToken);
   if (hasReadToken && access === "readers") return null;
   if (matchesToken(given, dataToken)) {

@@ -34,5 +34,6 @@ function onIndex(
   run: Operation<AdminPorts>["run"],
 ): Operation<AdminPorts> {
   const all = ["keyspace", "index", ...parameters];
-  return { name: `index/${name}`, isReadOnly: false, access, parameters: all, run };
+  const right = access === "data" ? "read" : undefined;
+  return { name: `index/${name}`, isReadOnly: false, access, right, parameters: all, run };
 }

@@ -2,6 +2,7 @@
  * Exposes `RaftFleet.admin` as `POST /v1/NAME`, with named arguments in a JSON object. Read-only
  * operations also accept `GET /v1/NAME?argument=value`.
  */
+import type { Right } from "../../base/roles.ts";
 import { COMMAND_ID_LENGTH_MAX } from "../../base/limits.ts";
 import { nearestName } from "../../base/suggestions.ts";
 import { describeInput } from "../../base/validation.ts";
@@ -20,6 +21,8 @@ export interface Operation<Target> {
   readonly isReadOnly: boolean;
   /** Default: `readers` if it is read-only, otherwise `operators`. */
   readonly access?: Access;
+  /** See `Route.right`. */
+  readonly right?: Right | undefined;
   readonly parameters: readonly string[];
   run(target: Target, args: Arguments, request: AdminRequest): Promise<unknown>;
 }
@@ -106,6 +109,7 @@ const OPERATIONS: readonly Operation<AdminFunctions>[] = [
     name: "get",
     isReadOnly: false,
     access: "data",
+    right: "read",
     parameters: ["keyspace", "key"],
     run: (admin, { keyspace, key }) => admin.get(keyspace as string, required("key", key)),
   },
@@ -113,6 +117,7 @@ const OPERATIONS: readonly Operation<AdminFunctions>[] = [
     name: "command",
     isReadOnly: false,
     access: "data",
+    right: "write",
     parameters: ["keyspace", "key", "argument"],
     run: (admin, { keyspace, key, argument }, request) =>
       admin.command(keyspace as string, required("key", key), argument, { id: idOf(request) }),
@@ -121,6 +126,7 @@ const OPERATIONS: readonly Operation<AdminFunctions>[] = [
     name: "query",
     isReadOnly: false,
     access: "data",
+    right: "read",
     parameters: ["keyspace", "key", "argument"],
     run: (admin, { keyspace, key, argument }) =>
       admin.query(keyspace as string, required("key", key), argument),
@@ -129,6 +135,7 @@ const OPERATIONS: readonly Operation<AdminFunctions>[] = [
     name: "keys",
     isReadOnly: true,
     access: "data",
+    right: "read",
     parameters: ["keyspace", "from", "limit"],
     run: (admin, { keyspace, from, limit }) =>
       admin.keys(keyspace as string, { from: numberOf(from), limit: numberOf(limit) }),
@@ -156,6 +163,7 @@ export function routesOf<Target>(
       method: "POST",
       path,
       access,
+      right: operation.right,
       answer: (request) => answer(fromBody(request), request),
     };
     if (!operation.isReadOnly) return [post];

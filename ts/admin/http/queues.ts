@@ -1,5 +1,6 @@
 /** The queue routes. Counts are monitoring data; jobs and changes need the rights of `command`. */
 
+import type { Right } from "../../base/roles.ts";
 import { toJson } from "../json.ts";
 import type { QueuePorts } from "../queues/monitor.ts";
 import {
@@ -22,26 +23,26 @@ const OPERATIONS: readonly Operation<QueuePorts>[] = [
     parameters: ["keyspace"],
     run: (ports, { keyspace }) => queueViews(ports, keyspace),
   },
-  onData("jobs", ["state", "limit", "cursor"], async (ports, selection) => {
+  onData("jobs", "read", ["state", "limit", "cursor"], async (ports, selection) => {
     const { jobs, cursor } = await listJobs(ports, selection);
     return { jobs: jobs.map((job) => jobView(job, toJson)), cursor };
   }),
-  onData("job", ["id"], async (ports, { keyspace, id }) => {
+  onData("job", "read", ["id"], async (ports, { keyspace, id }) => {
     const job = await findJob(ports, keyspace, id);
     return job === undefined ? null : jobView(job, toJson);
   }),
   ...(["retry", "remove", "cancel"] as const).map((action) =>
     onJobs(action, ["id", "state", "addedAt"], (queue, args) => editJob(queue, action, args)),
   ),
-  onData("drain", ["duration", "cursor"], drainQueue),
-  onData("limit", ["concurrency", "rate"], (ports, { keyspace, concurrency, rate }) =>
+  onData("drain", "write", ["duration", "cursor"], drainQueue),
+  onData("limit", "write", ["concurrency", "rate"], (ports, { keyspace, concurrency, rate }) =>
     changeQueue(ports, keyspace, (queue) => queue.setLimits({ concurrency, rate })),
   ),
   // Separate routes, so that a forgotten id never selects all jobs.
   onJobs("retry-dead", [], (queue) => queue.retryDead()),
   onJobs("remove-dead", [], (queue) => queue.removeDead()),
   ...(["pause", "resume"] as const).map((name) =>
-    onData(name, [], async (ports, { keyspace }) => {
+    onData(name, "write", [], async (ports, { keyspace }) => {
       await changeQueue(ports, keyspace, (queue) => queue[name]());
       return { paused: name === "pause" };
     }),
@@ -55,11 +56,12 @@ export function queueRoutes(ports: () => QueuePorts): Route[] {
 
 function onData(
   name: string,
+  right: Right,
   parameters: readonly string[],
   run: Operation<QueuePorts>["run"],
 ): Operation<QueuePorts> {
   const all = ["keyspace", ...parameters];
-  return { name: `queue/${name}`, isReadOnly: false, access: "data", parameters: all, run };
+  return { name: `queue/${name}`, isReadOnly: false, access: "data", right, parameters: all, run };
 }
 
 /** An operation whose result is the number of jobs that it changed. */
@@ -68,7 +70,7 @@ function onJobs(
   parameters: readonly string[],
   change: (queue: ManagedQueue, args: Arguments) => Promise<boolean | number>,
 ): Operation<QueuePorts> {
-  return onData(name, parameters, async (ports, args) => ({
+  return onData(name, "write", parameters, async (ports, args) => ({
     changed: Number(await changeQueue(ports, args.keyspace, (queue) => change(queue, args))),
   }));
 }

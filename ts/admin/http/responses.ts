@@ -57,7 +57,7 @@ export async function writeResponse(
 }
 
 /** Writes an error as JSON. Only the message of a `RaftKVError` is disclosed. */
-export function writeError(response: ServerResponse, error: unknown): void {
+export function writeError(response: ServerResponse, error: unknown, status?: number): void {
   const known =
     error instanceof RaftKVError
       ? error
@@ -68,7 +68,7 @@ export function writeError(response: ServerResponse, error: unknown): void {
     response.destroy();
     return;
   }
-  const statusCode = STATUS[code] ?? STATUS_OF_ACTION[action];
+  const statusCode = status ?? STATUS[code] ?? STATUS_OF_ACTION[action];
   // Unread body bytes would otherwise be parsed as the next request.
   response.setHeader("connection", "close");
   write(response, statusCode, "application/json; charset=utf-8", text);

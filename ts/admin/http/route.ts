@@ -1,4 +1,5 @@
 /** Route, request and response types of the admin server. */
+import type { Right } from "../../base/roles.ts";
 import type { Json } from "../types.ts";
 
 /** An authorized, parsed request. */
@@ -50,6 +51,8 @@ export interface Route {
   /** The exact path, such as `/v1/status`. */
   readonly path: string;
   readonly access: Access;
+  /** Opens a `data` route to the roles with this right on its `keyspace` argument. */
+  readonly right?: Right | undefined;
   /** Overrides the default body size limit. */
   readonly bodyBytesMax?: number;
   answer(request: AdminRequest): AdminResponse | Promise<AdminResponse>;

@@ -1,4 +1,7 @@
 /** The admin HTTP server. */
+import { beyondRoles, checkRight, isAccessDenied, type Role } from "../../base/roles.ts";
+import { checkKeyspaceName } from "../../config/options/checks.ts";
+import type { RoleSettings } from "../../config/options/role-options.ts";
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
@@ -55,6 +58,7 @@ const TLS_LIMITS = {
 export class AdminServer {
   private readonly server: Server;
   private readonly settings: AdminSettings;
+  private readonly roles: readonly RoleSettings[];
   private readonly routes: ReadonlyMap<string, Route>;
   private readonly connections = new Connections(ADMIN_CONNECTIONS_MAX);
   private readonly open = new Set<AbortController>();
@@ -62,8 +66,9 @@ export class AdminServer {
   private streams = 0;
   private deleteToken: (() => void) | undefined;
 
-  private constructor(settings: AdminSettings, routes: readonly Route[]) {
+  private constructor(settings: AdminSettings, routes: readonly Route[], roles: readonly RoleSettings[]) {
     this.settings = settings;
+    this.roles = roles;
     this.routes = new Map(routes.map((route) => [`${route.method} ${route.path}`, route]));
     const listener = (request: IncomingMessage, response: ServerResponse) => {
       void this.handle(request, response);
@@ -88,10 +93,10 @@ export class AdminServer {
   }
 
   /** Starts to listen. @throws `ADDRESS_IN_USE`, `INVALID_OPTION` */
-  static async listen(settings: AdminSettings, routes: readonly Route[]): Promise<AdminServer> {
+  static async listen(settings: AdminSettings, routes: readonly Route[], roles: readonly RoleSettings[] = []): Promise<AdminServer> {
     let opened: AdminServer;
     try {
-      opened = new AdminServer(settings, routes);
+      opened = new AdminServer(settings, routes, roles);
     } catch (cause) {
       throw new RaftKVError("INVALID_OPTION", `admin.tls cannot be used: ${cause}`, { cause });
     }
@@ -142,17 +147,19 @@ export class AdminServer {
   private async handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     response.on("error", () => undefined);
     const releaseConnection = this.connections.hold(request.socket);
+    let role: Role | undefined;
     try {
       const url = parseRequestUrl(request.url ?? "/");
       const route = this.find(request, url.pathname);
-      checkAccess(request, route, this.settings);
+      role = checkAccess(request, route, this.settings, this.roles);
       if (route === undefined) {
         writeError(response, this.noRoute(request, url.pathname));
         return;
       }
-      await this.respond(route, url, request, response);
+      await this.respond(route, url, request, response, role);
     } catch (error) {
-      writeError(response, error);
+      // Unlike 401, this tells a role that its token is valid.
+      writeError(response, error, role && isAccessDenied(error) ? 403 : undefined);
     } finally {
       releaseConnection();
     }
@@ -177,7 +184,10 @@ export class AdminServer {
     url: URL,
     request: IncomingMessage,
     response: ServerResponse,
+    role: Role | undefined,
   ): Promise<void> {
+    // The bodies of some other routes are large, and must not be read for a role.
+    if (role !== undefined && route.right === undefined) throw beyondRoles(role, `use ${route.path}`);
     // Probes are exempt from the limit, so that a busy node does not appear dead.
     const isProbe = route.access === "anybody";
     if (this.activeRequests >= ADMIN_REQUESTS_AT_ONCE_MAX && !isProbe) {
@@ -198,6 +208,11 @@ export class AdminServer {
     });
     try {
       const body = route.method === "POST" ? await readBody(request, route.bodyBytesMax) : {};
+      if (role !== undefined && route.right !== undefined) {
+        const keyspace = route.method === "POST" ? body.keyspace : url.searchParams.get("keyspace");
+        checkKeyspaceName(keyspace);
+        checkRight(role, route.right, keyspace);
+      }
       const admitted: AdminRequest = {
         query: url.searchParams,
         body,

@@ -1,4 +1,5 @@
 /** Outgoing read RPCs: wire format, batching and backpressure. */
+import type { Caller, HandlerOptions } from "../rpc/node-rpc.ts";
 import { Rows } from "../../base/codec/encoder.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
@@ -68,8 +69,8 @@ export interface NodeCalls {
   call(node: number, message: { readonly type: string }, timeoutMs: number): Promise<unknown>;
   handle(
     type: string,
-    handler: (message: { readonly type: string }, caller: { readonly node: number }) => unknown,
-    options?: { readonly fromClients?: boolean },
+    handler: (message: { readonly type: string }, caller: Pick<Caller, "node" | "role">) => unknown,
+    options?: HandlerOptions,
   ): void;
 }
 

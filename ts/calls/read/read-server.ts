@@ -12,6 +12,7 @@ import {
   READ_WEIGHT_MIN,
   READ_WEIGHT_PER_MS,
 } from "../../base/limits.ts";
+import { may, type Role } from "../../base/roles.ts";
 import type { LocalReplicas } from "../../replica/host/host.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 import {
@@ -22,6 +23,8 @@ import {
 } from "../../replica/machine/machine.ts";
 import { packAnswer } from "../../replica/machine/result.ts";
 import { isShard } from "../../shard/protocol/hosted-shard.ts";
+import { readDenied } from "../../shard/protocol/refusals.ts";
+import { isRecordOf, TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
 import { overloadError } from "../call.ts";
 import { READ_KIND, type WireAnswer, type WireRead } from "./read-rpc.ts";
 
@@ -56,6 +59,7 @@ export function answerReads(
   host: LocalReplicas,
   message: object,
   caller: number,
+  role?: Role,
 ): Rows | Promise<Rows> {
   const { reads, mayHurry } = message as Readonly<Record<string, unknown>>;
   if (!Array.isArray(reads) || !reads.every(isRead)) {
@@ -65,7 +69,7 @@ export function answerReads(
     throw new RaftKVError("INVALID_ARGUMENT", "a client may only read the data of native shards");
   }
   const budget = { left: ANSWER_BYTES };
-  const answers = reads.map((read) => answerRead(host, read, budget));
+  const answers = reads.map((read) => (role && denialOf(host, read, role)) ?? answerRead(host, read, budget));
   if (answers.every(Array.isArray)) return new Rows(answers);
   const isHurried = mayHurry === true;
   return (isHurried ? deferStragglers(answers, budget) : Promise.all(answers)).then(
@@ -105,6 +109,21 @@ function isOpenToClient(
   if (!isShard(replica.machine)) return false;
   const { type, waiting = client } = Object(decodeValue(request)) as Record<string, unknown>;
   return CLIENT_READS.has(type) && waiting === client;
+}
+
+/** The answer to a client's read that its role does not allow. */
+function denialOf(
+  host: LocalReplicas,
+  [group, kind, request]: WireRead,
+  role: Role,
+): WireAnswer | undefined {
+  const shard = host.replica(group)?.machine;
+  if (kind === READ_KIND.leader || !isShard(shard) || may(role, "read", shard.keyspace)) return;
+  if (shard.keyspace === TRANSACTION_IDS_KEYSPACE) {
+    const { type, key, waiting } = decodeValue(request) as Record<string, unknown>;
+    if (type === "answer" && waiting === undefined && isRecordOf(role.name, key)) return;
+  }
+  return [0, packAnswer(readDenied(role, shard.keyspace))];
 }
 
 function answerRead(

@@ -122,8 +122,8 @@ export class Reads {
     const queue = new ReadQueue();
     calls.handle(
       READ_CALL,
-      (message, { node }) => queue.take(node, message, () => answerReads(host, message, node)),
-      { fromClients: true },
+      (message, { node, role }) => queue.take(node, message, () => answerReads(host, message, node, role)),
+      { fromClients: true, fromRoles: true },
     );
   }
 

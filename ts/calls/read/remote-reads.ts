@@ -2,6 +2,8 @@
 import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { type CallClock, ENDED, within } from "../../base/flow/deadline.ts";
 import { LEADER_HINTS_MAX } from "../../base/limits.ts";
+import { deniedError } from "../../base/roles.ts";
+import { isReadDenied } from "../../shard/protocol/refusals.ts";
 import type { Host } from "../../replica/host/host.ts";
 import type { Result } from "../../replica/machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, overloadError } from "../call.ts";
@@ -101,7 +103,10 @@ export class RemoteReads {
     }
   }
 
-  /** Tries until a node answers, all have been tried, or time runs out. @throws `OVERLOADED` */
+  /**
+   * Tries until a node answers, all have been tried, or time runs out.
+   * @throws `OVERLOADED`, `ACCESS_DENIED`
+   */
   async attempt(question: RemoteRead, attempts: ReadAttempts | undefined): Promise<Attempt> {
     const { group, call, until } = question;
     const asked: number[] = [this.node];
@@ -120,6 +125,7 @@ export class RemoteReads {
         const answer = await within(asking, undefined, call.signal);
         if (answer === ENDED) return miss;
         if (typeof answer === "object" && "result" in answer) {
+          if (isReadDenied(answer.result)) throw deniedError(answer.result.message);
           this.hints.remember(group, node);
           if (attempts !== undefined) attempts.answeredBy = node;
           return answer;

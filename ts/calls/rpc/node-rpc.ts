@@ -10,6 +10,7 @@ import {
 } from "../../base/errors.ts";
 import { Budget, overloaded } from "../../base/flow/budget.ts";
 import { isClientNode } from "../../base/limits.ts";
+import { beyondRoles, type Role } from "../../base/roles.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { HostCall } from "../../replica/host/host.ts";
 
@@ -32,6 +33,8 @@ export interface Caller {
   readonly incarnation: number;
   /** False if the caller is a client or has not joined a cluster yet. */
   readonly isMember: boolean;
+  /** Set if the caller is a client with a role. */
+  readonly role?: Role | undefined;
 }
 
 /** Handles one RPC type. A thrown error is sent to the caller. */
@@ -43,6 +46,8 @@ export interface HandlerOptions {
   readonly fromAnyone?: boolean;
   /** Also accepts calls from clients, which `fromAnyone` does not. Treat their input as untrusted. */
   readonly fromClients?: boolean;
+  /** With `fromClients`: also from those with a role. The handler must check their rights. */
+  readonly fromRoles?: boolean;
 }
 
 /** The reply and identity of the node at an address. */
@@ -94,22 +99,30 @@ const KNOWN_CODES = new Set<string>(ERROR_CODES);
  * - Errors keep their code and outcome across the network.
  * - The number of calls in flight is bounded in both directions, separately for members and clients.
  * - Only members of this cluster may call, unless the handler sets `fromAnyone` or `fromClients`.
+ * - A client with a role also needs `fromRoles`.
  */
 export class NodeRpc {
   private readonly engine: RpcTransport;
+  private readonly roles: readonly Role[];
   private readonly handlers = new Map<string, Registration>();
   private readonly members = new CallBudgets();
   private readonly clients = new CallBudgets();
   private readonly departureListeners: ((client: number) => void)[] = [];
   private closed: RaftKVError | undefined;
 
-  constructor(engine: RpcTransport) {
+  constructor(engine: RpcTransport, roles: readonly Role[] = []) {
     this.engine = engine;
+    this.roles = roles;
   }
 
   /** Registers the handler for an RPC type. */
   handle(type: string, handler: RpcHandler, options: HandlerOptions = {}): void {
     this.handlers.set(type, { ...options, handler });
+  }
+
+  /** The RPC types that have a handler. */
+  get types(): string[] {
+    return [...this.handlers.keys()];
   }
 
   /** Registers a listener for the end of a client's last connection. The client may reconnect. */
@@ -210,11 +223,15 @@ export class NodeRpc {
       throw invalidRequest(`this node does not know calls of type ${JSON.stringify(message.type)}`);
     }
     const { node, incarnation, isMember } = call;
+    const role = call.role === undefined ? undefined : this.roles[call.role];
+    if (call.role !== undefined && role === undefined) throw invalidRequest("this node serves no roles");
+    if (role !== undefined && !handling.fromRoles)
+      throw beyondRoles(role, `make calls of type ${message.type}`);
     const isAllowed = isClientNode(node) ? handling.fromClients : isMember || handling.fromAnyone;
     if (isAllowed !== true) {
       throw invalidRequest(`calls of type ${message.type} are for nodes of this cluster`);
     }
-    const value = await handling.handler(message, { node, incarnation, isMember });
+    const value = await handling.handler(message, { node, incarnation, isMember, role });
     return { ok: true, value };
   }
 

@@ -59,7 +59,7 @@ export class TransactionChannel {
     this.calls = calls;
     this.serve = serve;
     this.onUnresponsive = onUnresponsive;
-    calls.handle(CALL, (message, caller) => this.receive(message, caller), { fromClients: true });
+    calls.handle(CALL, (message, caller) => this.receive(message, caller), { fromClients: true, fromRoles: true });
   }
 
   /** Sends a request of about `bytes` to a node. Never rejects. */
@@ -77,7 +77,7 @@ export class TransactionChannel {
   private receive({ requests, inquiries }: RpcMessage, caller: Caller): Promise<Answered[]> {
     if (!Array.isArray(requests) || !requests.every(Array.isArray))
       throw new RaftKVError("INVALID_ARGUMENT", "malformed transaction request");
-    const name = `${caller.node}/${caller.incarnation}`;
+    const name = `${caller.node}/${caller.incarnation}/${caller.role?.name}`;
     // A late flush reports an idle mailbox again, when it may already have a successor.
     const onIdle = () => this.mailboxes.get(name) === mailbox && this.mailboxes.delete(name);
     const mailbox: Mailbox = this.mailboxes.getOrInsertComputed(name, () => new Mailbox(onIdle));

@@ -1,6 +1,7 @@
 /** The calling node's side of the commit protocol (docs/internals/transactions.md). */
 
 import { RaftKVError } from "../../base/errors.ts";
+import { deniedError } from "../../base/roles.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { PackedAnswer } from "../../replica/machine/result.ts";
 import type {
@@ -495,6 +496,7 @@ export class Coordinator implements Committer {
         throw refusalError({ refusal, site: reply.violator ? violatorSite(reply.violator) : site });
       }
       case "rejected":
+        if (reply.code === "ACCESS_DENIED") throw deniedError(reply.message);
         throw new RaftKVError(reply.code, reply.message, {
           outcome: "not applied",
           ...targetOf(keys),

@@ -26,6 +26,7 @@ import { TransactionChannel } from "./channel.ts";
 import { TransactionMetrics } from "./metrics.ts";
 import { type ProbedKeyspace, probeShards } from "./probes.ts";
 import { isAllowed } from "./request-checks.ts";
+import { roleDenial } from "./role-checks.ts";
 
 /** The router's dependencies on its node. */
 export interface RouterContext {
@@ -171,12 +172,19 @@ export class TransactionRouter implements TransactionPeers {
     } catch {
       return ELSEWHERE;
     }
+    const denial = caller.role && roleDenial(caller.role, request, shard, this.localShard);
+    if (denial !== undefined) return denial;
     if (request.type !== "decide" || request.parts === undefined)
       return shard.transactions.handle(request, caller);
     const shards = this.servedTogether(request.parts, group) ?? [shard.transactions];
     const raftGroup = this.context.raftGroupOf(group);
     return this.jointCommits.handle(request as JointRequest, caller, shards, raftGroup);
   }
+
+  private readonly localShard = (id: number): NativeShard | undefined => {
+    const machine = this.context.host.replica(id)?.machine;
+    return machine instanceof NativeShard ? machine : undefined;
+  };
 
   /** The shards of a decision's parts, if this node serves them all in the home shard's Raft group. */
   private servedTogether(parts: JointRequest["parts"], home: number): ShardTransactions[] | null {

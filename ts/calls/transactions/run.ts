@@ -70,6 +70,8 @@ export interface TransactionPorts {
   enable(): Promise<void> | undefined;
   /** Opens the keyspace of idempotency keys. */
   openIds(): Promise<PlannedKeyspace>;
+  /** The key of an id in that keyspace. */
+  keyOfId(id: string): Key;
   findId(id: string, signal: AbortSignal | undefined): Promise<TransactionRecord | undefined>;
 }
 
@@ -114,7 +116,7 @@ abstract class TransactionRun {
       const enabling = ports.enable();
       if (enabling !== undefined) await limit.wait(enabling);
       if (settings.id !== undefined)
-        this.idKey = planKey(engine, await limit.wait(ports.openIds()), settings.id);
+        this.idKey = planKey(engine, await limit.wait(ports.openIds()), ports.keyOfId(settings.id));
       const result = await this.execute();
       if (result instanceof FailedCheck) {
         metrics.failed("COMMAND_FAILED");

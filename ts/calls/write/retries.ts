@@ -131,6 +131,12 @@ export class RetryPolicy {
         this.lanes.setLeaderless(state, false);
         this.fail(state, storageFailure(this.context, state.home, outcomeOf(state)));
         return;
+      case COMMAND_REFUSAL.denied: {
+        const denial = this.context.denial?.(state.home) as RaftKVError;
+        this.lanes.setLeaderless(state, false);
+        this.fail(state, withOutcome(denial, outcomeOf(state)));
+        return;
+      }
       default:
         // If the group stopped while the node is open, the retry finds out why.
         if (isClosed) this.giveUp(state, "CLOSED");

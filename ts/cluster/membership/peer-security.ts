@@ -3,7 +3,7 @@
 import { LogDeduplicator } from "../../config/logging/rate-limit.ts";
 import { isLoopback, splitAddress } from "../../config/options/admin-settings.ts";
 import type { NodeSettings } from "../../config/options/node-options.ts";
-import type { TlsFiles } from "../../replica/addon/engine-types.ts";
+import type { ListenOptions } from "../../replica/addon/engine-types.ts";
 import { certificateExpiryWarning, findCertificateProblem } from "../../replica/addon/pem.ts";
 
 /** Interval between certificate expiry checks. */
@@ -11,16 +11,18 @@ export const CERTIFICATE_CHECK_MS = 600_000;
 /** Interval between repeated certificate expiry warnings. */
 const CERTIFICATE_WARN_AGAIN_MS = 86_400_000;
 
-type Credentials = Pick<NodeSettings, "secret" | "clientSecret" | "tls">;
+type Credentials = Pick<NodeSettings, "secret" | "clientSecret" | "roles" | "tls">;
 
 /** The engine's mutual TLS configuration. Empty if peers are not authenticated. */
 export async function peerTlsConfig({
   secret,
   clientSecret,
+  roles = [],
   tls,
-}: Credentials): Promise<{ readonly tls?: TlsFiles }> {
-  if (secret !== undefined && clientSecret !== undefined) {
-    return { tls: await secret.certificatesAdmitting(clientSecret) };
+}: Credentials): Promise<Pick<ListenOptions, "tls" | "roles">> {
+  if (secret !== undefined && (clientSecret !== undefined || roles.length > 0)) {
+    const ofRoles = roles.map((role) => role.secret);
+    return { tls: await secret.certificatesAdmitting(clientSecret, ofRoles), roles };
   }
   if (secret !== undefined) return { tls: await secret.certificates() };
   // Copy each field explicitly: a spread would omit the key.

@@ -10,6 +10,7 @@ import {
   BACKUP_CALL_MS,
   SNAPSHOT_IDLE_MS_MAX,
 } from "../../base/limits.ts";
+import { checkRight, type Role } from "../../base/roles.ts";
 import { tooLong } from "../../calls/read/read-server.ts";
 import {
   SNAPSHOT_CALL,
@@ -96,8 +97,8 @@ export class ReadViews {
     this.node = node;
     this.lastScanId = incarnation * IDS_PER_INCARNATION;
     const { calls, spool } = context;
-    const open = { fromClients: true };
-    calls.handle(SNAPSHOT_CALL.read, ({ reads }, { node }) => this.read(node, reads), open);
+    const open = { fromClients: true, fromRoles: true };
+    calls.handle(SNAPSHOT_CALL.read, ({ reads }, { node, role }) => this.read(node, reads, role), open);
     calls.handle(SNAPSHOT_CALL.renew, ({ cut }, { node }) => this.renew(node, `${cut}`), open);
     calls.handle(SNAPSHOT_CALL.release, ({ cut }, { node }) => this.release(node, `${cut}`), open);
     calls.handle(SCAN_CALL.next, async ({ reading, pieces }): Promise<NextReply> => {
@@ -179,7 +180,7 @@ export class ReadViews {
   }
 
   /** Answers the first of some reads, and as many of the others as fit in one reply. */
-  async read(holder: number, reads: unknown): Promise<SnapshotAnswer[]> {
+  async read(holder: number, reads: unknown, role?: Role): Promise<SnapshotAnswer[]> {
     if (!Array.isArray(reads) || reads.length > SNAPSHOT_READS_PER_CALL_MAX || !reads.every(isRead))
       throw new RaftKVError("INVALID_ARGUMENT", "malformed snapshot read");
     const answers: SnapshotAnswer[] = [];
@@ -187,7 +188,7 @@ export class ReadViews {
     let total = 0;
     for (const read of reads) {
       await scheduler.yieldIfDue();
-      const result = await this.readOne(holder, read);
+      const result = await this.readOne(holder, read, role);
       if ("lost" in result) answers.push(result.lost);
       else {
         const bytes = estimateResultBytes(result.value);
@@ -276,11 +277,13 @@ export class ReadViews {
   private async readOne(
     holder: number,
     [id, group, request]: SnapshotRead,
+    role: Role | undefined,
   ): Promise<{ readonly value: Result } | { readonly lost: "gone" | "too large" }> {
     const snapshot = this.snapshots.get(id);
     if (!snapshot?.holders.has(holder)) return { lost: "gone" };
     this.renew(holder, id);
     const view = snapshot.views.get(group);
+    if (view !== undefined) checkRight(role, "read", view.shard.keyspace);
     try {
       if (view?.isSound()) return { value: await view.shard.read(request) };
     } catch (error) {

@@ -1,5 +1,6 @@
 /** Serves the requests of members and clients for snapshot reads. */
 import { RaftKVError } from "../../base/errors.ts";
+import { checkRight } from "../../base/roles.ts";
 import { SNAPSHOT_CALL } from "../../calls/read/snapshot-reads.ts";
 import type { NodeRpc } from "../../calls/rpc/node-rpc.ts";
 import type { KeyspaceEntry } from "../directory/state.ts";
@@ -34,8 +35,12 @@ export class SnapshotRequests {
     this.context = context;
     context.calls.handle(
       SNAPSHOT_CALL.open,
-      ({ keyspaces }, { node }) => this.open(checkKeyspaces(keyspaces), node),
-      { fromClients: true },
+      (message, { node, role }) => {
+        const keyspaces = checkKeyspaces(message.keyspaces);
+        for (const { name } of keyspaces) checkRight(role, "read", name);
+        return this.open(keyspaces, node);
+      },
+      { fromClients: true, fromRoles: true },
     );
   }
 

@@ -18,7 +18,10 @@ export interface ClientOptions
     NodeOptions,
     "seeds" | "tls" | "clusterName" | "logger" | "logLevel" | "traceArguments"
   > {
-  /** The members' `clientSecret`, which grants access to data only. `RAFT_KV_CLIENT_SECRET` */
+  /**
+   * The members' `clientSecret`, which grants access to data only, or the secret of one of their
+   * `roles`. `RAFT_KV_CLIENT_SECRET`
+   */
   readonly clientSecret?: string | readonly string[] | undefined;
   /** The members' `secret`, instead of `clientSecret`. `RAFT_KV_SECRET` */
   readonly secret?: string | readonly string[] | undefined;

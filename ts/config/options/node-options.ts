@@ -25,6 +25,7 @@ import {
 } from "./backup-options.ts";
 import { LOG_LEVELS, type Logger, type LogLevel } from "./logger.ts";
 import { defaultMemory, parseMemory } from "./memory.ts";
+import { checkRoleSecrets, type RoleOptions, type RoleSettings, resolveRoles } from "./role-options.ts";
 import { resolveTls, type TlsOptions, type TlsSettings } from "./tls.ts";
 
 /**
@@ -64,6 +65,11 @@ export interface NodeOptions {
    * `secret` and must differ from it. `RAFT_KV_CLIENT_SECRET`, separated by commas
    */
   readonly clientSecret?: string | readonly string[] | undefined;
+  /**
+   * Further secrets by name, each of which may read or write only some keyspaces, as a client or over
+   * HTTP. Pass the same on every member. `RAFT_KV_ROLE_NAME_SECRET`, `_READ`, `_WRITE`
+   */
+  readonly roles?: Readonly<Record<string, RoleOptions>> | undefined;
   /**
    * Your own certificates for mutual TLS between nodes, instead of `secret`. `RAFT_KV_TLS_CA`,
    * `RAFT_KV_TLS_CERT`, `RAFT_KV_TLS_KEY`
@@ -160,6 +166,8 @@ export interface NodeSettings {
   readonly bootstrapExpect?: number | undefined;
   readonly secret: Secrets | undefined;
   readonly clientSecret?: Secrets | undefined;
+  /** Present only if there are any. */
+  readonly roles?: readonly RoleSettings[] | undefined;
   readonly tls: TlsSettings | undefined;
   readonly insecure?: boolean | undefined;
   /** Set at activation if the node has no credentials because its cluster has none. */
@@ -216,6 +224,7 @@ const OPTION_NAMES: readonly string[] = [
   "bootstrapExpect",
   "secret",
   "clientSecret",
+  "roles",
   "tls",
   "insecure",
   "clusterName",
@@ -270,6 +279,7 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
       ? secretsFromEnvironment(environment)
       : parseSecrets(given.secret, "secret");
   const backup = resolveBackup(given.backup, environment);
+  const roles = resolveRoles(given.roles, environment);
   const settings: NodeSettings = {
     dataDir: source.take("dataDir", "RAFT_KV_DATA_DIR", dataDir) ?? "./raft-kv-data",
     ...(source.take("shared", "RAFT_KV_SHARED", flagOrText) && { shared: true }),
@@ -284,6 +294,7 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
       given.clientSecret === undefined
         ? secretsFromEnvironment(environment, "RAFT_KV_CLIENT_SECRET")
         : parseSecrets(given.clientSecret, "clientSecret"),
+    ...(roles.length > 0 && { roles }),
     tls: resolveTls(given.tls, environment),
     insecure: source.take("insecure", "RAFT_KV_INSECURE", flagOrText),
     clusterName: source.take("clusterName", "RAFT_KV_CLUSTER", clusterName) ?? "raft-kv",
@@ -393,6 +404,7 @@ function checkCombinations(settings: NodeSettings): void {
         "a different secret: set secret (RAFT_KV_SECRET) to another value, the same on all members.",
     );
   }
+  checkRoleSecrets(settings.roles ?? [], settings);
   if (settings.shared && settings.dataDir === ":memory:") {
     throw invalidOption("dataDir", ":memory:", "a directory when shared (RAFT_KV_SHARED) is set");
   }

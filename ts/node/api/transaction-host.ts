@@ -1,5 +1,6 @@
 /** Connects transactions to a node or client. */
 
+import type { Key } from "../../base/codec/key.ts";
 import type { Coordinator } from "../../calls/transactions/coordinator.ts";
 import {
   TRANSACTION_IDS_KEYSPACE,
@@ -9,6 +10,7 @@ import {
 import { IDS_RANK, type PlannedKeyspace } from "../../calls/transactions/plan.ts";
 import type { ReplicaSteps } from "../../calls/transactions/replica-steps.ts";
 import { readOpening } from "../../config/options/keyspace-options.ts";
+import { recordKey } from "../../shard/protocol/transaction-record.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import { hostedLabels } from "../keyspaces/open-handler.ts";
 import type { NodeOrClient } from "./keyspace-resolver.ts";
@@ -53,8 +55,12 @@ export class NodeTransactionHost implements TransactionHost {
     return { ...planned, rank: IDS_RANK };
   }
 
+  keyOfId(id: string): Key {
+    return recordKey(this.endpoint.gateway().core.role, id);
+  }
+
   findId(id: string, signal: AbortSignal | undefined): Promise<TransactionRecord | undefined> {
-    const record = this.keyspace(TRANSACTION_IDS_KEYSPACE).query(id, null, { signal });
+    const record = this.keyspace(TRANSACTION_IDS_KEYSPACE).query(this.keyOfId(id), null, { signal });
     return record as Promise<TransactionRecord | undefined>;
   }
 

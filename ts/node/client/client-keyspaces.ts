@@ -9,6 +9,7 @@ import {
   type UniqueStage,
 } from "../../base/indexes/definition.ts";
 import { hasEach } from "../../base/indexes/fields.ts";
+import { isAccessDenied } from "../../base/roles.ts";
 import {
   type CallSettings,
   callError,
@@ -68,7 +69,10 @@ export class ClientKeyspaces extends KeyspaceAccess {
 
   async endIndexStage(name: string, number: number, stage: UniqueStage): Promise<void> {
     const request: EndIndexStageRequest = { type: "endIndexStage", name, number, stage };
-    await this.askMember(request, OPEN_TIMEOUT_MS);
+    // A role that only reads leaves this to the members.
+    await this.askMember(request, OPEN_TIMEOUT_MS).catch((error: unknown) => {
+      if (!isAccessDenied(error)) throw error;
+    });
   }
 
   async shards(keyspace: string): Promise<ShardInformation[]> {

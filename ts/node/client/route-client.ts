@@ -97,9 +97,10 @@ export class RouteClient implements MetadataSource {
     const reply = await core.calls.call(member, request, MEMBER_TIMEOUT_MS).catch(ifStarting);
     core.checkOpen();
     this.mismatch = undefined;
-    const { fleet, directory } = reply as RoutesReply;
+    const { fleet, directory, role } = reply as RoutesReply;
+    core.role = role;
     // The reply is relative to contents that a concurrent request has replaced.
-    const isReplaced = (part: keyof RoutesReply) => known[part]?.digest !== sent[part]?.digest;
+    const isReplaced = (part: keyof typeof known) => known[part]?.digest !== sent[part]?.digest;
     if (isReplaced("fleet") || isReplaced("directory")) return this.fetchFrom(member);
     if (fleet?.image) core.readFleet(fleet.image);
     if (fleet) known.fleet = fleet.version;

@@ -3,9 +3,10 @@
 import { createHash } from "node:crypto";
 import { encodeValue } from "../../base/codec/value.ts";
 import { RaftKVError } from "../../base/errors.ts";
+import { checkRight } from "../../base/roles.ts";
 import { callError } from "../../calls/call.ts";
 import { isEstablished } from "../../calls/read/reads.ts";
-import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { Caller, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { DIRECTORY_NAME, type DirectoryState } from "../../cluster/directory/state.ts";
 import {
   FLEET_GROUP,
@@ -54,6 +55,8 @@ export interface RoutesUpdate {
 export interface RoutesReply {
   readonly fleet: RoutesUpdate | null;
   readonly directory: RoutesUpdate | null;
+  /** The name of the client's role, if it has one. */
+  readonly role?: string;
 }
 
 interface Encoded {
@@ -79,13 +82,14 @@ export class RouteServer {
     this.keyspaces = keyspaces;
     this.outline = this.currentOutline();
     const { calls } = core;
-    const open = { fromClients: true };
-    const describeShards = ({ keyspace }: RpcMessage) => {
+    const open = { fromClients: true, fromRoles: true };
+    const describeShards = ({ keyspace }: RpcMessage, { role }: Caller) => {
       checkKeyspaceName(keyspace);
+      checkRight(role, "read", keyspace);
       return access.shards(keyspace);
     };
     calls.handle(PROBE_CALL, () => this.checkServing(), open);
-    calls.handle(ROUTES_CALL, (known, { node }) => this.routes(known, node), open);
+    calls.handle(ROUTES_CALL, (known, caller) => this.routes(known, caller), open);
     calls.handle(DESCRIBE_SHARDS_CALL, describeShards, open);
     calls.onClientGone((client) => this.subscribers.delete(client));
     core.onMetadataChange = () => this.notifyIfChanged();
@@ -97,7 +101,7 @@ export class RouteServer {
     throw new RaftKVError("NOT_ACTIVE", "this member's storage has failed");
   }
 
-  private async routes(known: RpcMessage, client: number): Promise<RoutesReply> {
+  private async routes(known: RpcMessage, { node: client, role }: Caller): Promise<RoutesReply> {
     const { core, keyspaces } = this;
     this.checkServing();
     core.clients.heard(client, known.process);
@@ -111,7 +115,7 @@ export class RouteServer {
       this.update(FLEET_GROUP, placement, core.fleetVersion, Object(known.fleet)),
       this.update(directoryGroup, ranges, keyspaces.directoryVersion, Object(known.directory)),
     ]);
-    return { fleet, directory };
+    return { fleet, directory, ...(role && { role: role.name }) };
   }
 
   /** Fails if this member cannot catch up, so that the client asks another. */
@@ -202,11 +206,16 @@ function fleetForClients(fleet: FleetState): FleetImage {
   };
 }
 
-/** The keyspaces without statistics and workflows, which change constantly. */
+/**
+ * The keyspaces without statistics and workflows, which change constantly, and without the key
+ * prefixes of restores, which a role may not be allowed to see.
+ */
 function directoryForClients(directory: DirectoryState): DirectoryState {
   const keyspaces = Array.from(directory.keyspaces, ([name, entry]) => {
     const shards = entry.shards.map((shard) => ({ ...shard, statistics: null, lock: null }));
-    return [name, { ...entry, shards }] as const;
+    const { hold } = entry.settings;
+    const settings = { ...entry.settings, ...(hold && { hold: { by: hold.by, since: hold.since } }) };
+    return [name, { ...entry, settings, shards }] as const;
   });
   return { ...directory, keyspaces: new Map(keyspaces), workflows: new Map() };
 }

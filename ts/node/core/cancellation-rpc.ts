@@ -1,8 +1,10 @@
 /** The RPC that cancels commands which their leader has not run yet. */
 
 import { RaftKVError } from "../../base/errors.ts";
+import { may } from "../../base/roles.ts";
+import { isShard } from "../../shard/protocol/hosted-shard.ts";
 import { type ClientContext, DEFAULT_CALL_MS } from "../../calls/call.ts";
-import type { NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { Caller, NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import type { Host } from "../../replica/host/host.ts";
 import type { SessionId } from "../../replica/machine/native-machine.ts";
 
@@ -21,6 +23,7 @@ export function registerCancellationRpc(
 ): ClientContext["withdraw"] {
   calls.handle(WITHDRAW_CALL, (message, caller) => handleCancellation(host, message, caller), {
     fromClients: true,
+    fromRoles: true,
   });
   return (group, requests, onCancelled) => {
     const message = { type: WITHDRAW_CALL, group, requests };
@@ -42,13 +45,16 @@ export function registerCancellationRpc(
 function handleCancellation(
   host: Host,
   { group, requests }: RpcMessage,
-  sender: SessionId,
+  sender: SessionId & Pick<Caller, "role">,
 ): number | null {
   if (typeof group !== "number" || !Array.isArray(requests) || !requests.every(Number.isInteger)) {
     throw new RaftKVError("INVALID_ARGUMENT", "the cancellation request is malformed");
   }
   const replica = host.replica(group);
   if (!replica?.leading || replica.native === null) return null;
+  // The engine has refused such a caller's commands.
+  const { machine } = replica;
+  if (sender.role && !(isShard(machine) && may(sender.role, "write", machine.keyspace))) return null;
   replica.native.withdraw(sender, requests);
   return replica.native.applied;
 }

@@ -12,6 +12,7 @@ import type { CallReporter } from "../../admin/traffic/reporter.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
+import { denialText, deniedError } from "../../base/roles.ts";
 import { redactedMessage, shareable } from "../../base/redaction.ts";
 import {
   afterEffect,
@@ -169,6 +170,8 @@ export class Core implements NodeContext, HostListener {
   localMember: Core | undefined;
   /** The core whose commands take the local fast path: this one, or on that member its client. */
   caller: Core = this;
+  /** On a client: the name of its role, as a member has reported it. */
+  role: string | undefined;
   /** Called when the node starts closing. */
   onClosing: (() => void) | undefined;
   /** Set in a client and in a process of a shared node. */
@@ -212,7 +215,7 @@ export class Core implements NodeContext, HostListener {
     const { logger = consoleLogger(this.nodeName), logLevel } = settings;
     this.nodeLog = new NodeLog(logger, logLevel);
     this.host = new Host(engine, identity, this);
-    this.calls = new NodeRpc(engine);
+    this.calls = new NodeRpc(engine, settings.roles);
     this.spool = new Spool(this.calls, identity.node);
     const members = (group: number) => holdersOf(this.fleet, group);
     const known = {
@@ -228,6 +231,7 @@ export class Core implements NodeContext, HostListener {
       target: (route) => targetOf(this, route),
       hasNamedCalls: (route) => this.keyspaces?.hasNamedCalls(route) === true,
       absence: (route) => routeUnavailableError(this, route),
+      denial: (route) => writeDenial(this, route),
     });
     this.calls.handle(RESULTS_CALL, ({ results }) => {
       this.host.takeResults(results as Uint8Array);
@@ -741,6 +745,13 @@ function targetOf(node: Core, route: number): CallTarget {
   }
   const name = node.host.replica((route & ~ROUTE_GROUP) >>> 0)?.name;
   return name === undefined ? {} : { group: name };
+}
+
+/** The error for a command that a member has denied to this client. */
+function writeDenial(node: Core, route: number): RaftKVError {
+  const shard = () => node.fleet.groups.byId((route & ~ROUTE_GROUP) >>> 0)?.settings.keyspace;
+  const keyspace = (route & ROUTE_GROUP) === 0 ? targetOf(node, route).keyspace : shard();
+  return deniedError(denialText(node.role ?? "unknown", "write", keyspace ?? "unknown"));
 }
 
 /** The reason that a route is unavailable, if known. */

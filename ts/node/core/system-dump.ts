@@ -16,7 +16,7 @@ export interface DumpSources extends Pick<NodeContext, "settings" | "engine"> {
 
 /** Collects settings (without secrets), statistics and recent log messages. */
 export function nodeDetails({ settings, engine, client, nodeLog, groups }: DumpSources) {
-  const { secret, clientSecret, tls, logger, admin, ...rest } = settings;
+  const { secret, clientSecret, roles, tls, logger, admin, ...rest } = settings;
   return {
     version: VERSION,
     runtime: { node: process.version, platform: process.platform, arch: process.arch },
@@ -26,6 +26,7 @@ export function nodeDetails({ settings, engine, client, nodeLog, groups }: DumpS
       seeds: [...settings.seeds],
       secret: secret !== undefined,
       clientSecret: clientSecret !== undefined,
+      roles: (roles ?? []).map(({ name, read, write }) => ({ name, read: [...read], write: [...write] })),
       tls: tls !== undefined,
       logger: logger === undefined ? "console" : logger !== null,
       admin: admin === undefined ? null : { host: admin.host, port: admin.port },

@@ -9,8 +9,13 @@ import {
 } from "../../base/indexes/definition.ts";
 import { isClientNode } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import { checkRight, may, type Role } from "../../base/roles.ts";
+import { callError } from "../../calls/call.ts";
+import { TRANSACTION_IDS_KEYSPACE, transactionIdsModule } from "../../calls/transactions/ids.ts";
+import { readOpening } from "../../config/options/keyspace-options.ts";
+import { BRIEF_LOOKUP, routesLookup } from "./name-lookups.ts";
 import { describeInput, isRecord } from "../../base/validation.ts";
-import type { RpcMessage } from "../../calls/rpc/node-rpc.ts";
+import type { Caller, HandlerOptions, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { scheduleModule } from "../../calls/schedules/module.ts";
 import type { BuiltInId, KeyspaceEntry, KeyspaceLabels } from "../../cluster/directory/state.ts";
 import { hasModule } from "../../cluster/placement/state.ts";
@@ -28,6 +33,7 @@ import {
   OPEN_TIMEOUT_MS,
   type OpenReply,
   type OpenRequest,
+  openRequest,
   type StoredOptions,
 } from "./open-request.ts";
 import type { PolicyAdoption } from "./policy-adoption.ts";
@@ -35,6 +41,8 @@ import type { PolicyAdoption } from "./policy-adoption.ts";
 /** Without this limit, a single keyspace could exhaust the members despite the quota. */
 const SHARDS_MAX = 1_024;
 const TOKEN_LENGTH_MAX = 64;
+
+const OPEN: HandlerOptions = { fromClients: true, fromRoles: true };
 
 /** The operations of `KeyspaceService` that opening needs. */
 interface Registry {
@@ -59,7 +67,7 @@ interface Registry {
 /** Makes clients retry elsewhere until an `OpenHandler` listens. */
 export function rejectOpensUntilInit(core: Core): void {
   for (const type of ["openKeyspace", "addIndexes", "endIndexStage"])
-    core.calls.handle(type, () => Promise.reject(stillStarting()), { fromClients: true });
+    core.calls.handle(type, () => Promise.reject(stillStarting()), OPEN);
 }
 
 /**
@@ -86,32 +94,27 @@ export class OpenHandler {
 
   /** Starts answering requests. */
   listen(): void {
-    this.core.calls.handle(
-      "openKeyspace",
-      (message, { node }) => this.open(parseRequest(message), isClientNode(node)),
-      { fromClients: true },
-    );
-    this.core.calls.handle("addIndexes", (message) => this.addIndexes(message), {
-      fromClients: true,
-    });
-    this.core.calls.handle("endIndexStage", (message) => this.endIndexStage(message), {
-      fromClients: true,
-    });
+    const { calls } = this.core;
+    calls.handle("openKeyspace", (message, caller) => this.openAs(caller, parseRequest(message)), OPEN);
+    calls.handle("addIndexes", (message, { role }) => this.addIndexes(message, role), OPEN);
+    calls.handle("endIndexStage", (message, { role }) => this.endIndexStage(message, role), OPEN);
   }
 
   /** A client cannot end an index's enforcement this way, only begin it. */
-  private async endIndexStage(message: RpcMessage): Promise<void> {
+  private async endIndexStage(message: RpcMessage, role: Role | undefined): Promise<void> {
     const { name, number, stage } = message as EndIndexStageRequest;
     checkKeyspaceName(name);
+    checkRight(role, "write", name);
     if (!Number.isInteger(number) || (stage !== "building" && stage !== "checking"))
       throw refusal("INVALID_ARGUMENT", "the request for an index is malformed", name);
     await this.registry.endIndexStage(name, number, stage);
   }
 
   /** A client can add any index to a store, but to other keyspaces only those of their module. */
-  private async addIndexes(message: RpcMessage): Promise<void> {
+  private async addIndexes(message: RpcMessage, role: Role | undefined): Promise<void> {
     const { name, indexes } = message as AddIndexesRequest;
     checkKeyspaceName(name);
+    checkRight(role, "write", name);
     const wanted = checkIndexes(indexes);
     await this.registry.syncIfRemoved(name);
     const entry = this.entry(name);
@@ -127,6 +130,41 @@ export class OpenHandler {
       }
     }
     await this.registry.addIndexes(name, wanted);
+  }
+
+  private openAs({ node, role }: Caller, request: OpenRequest): Promise<OpenReply> {
+    const { name, mode } = request;
+    if (role === undefined || may(role, "write", name)) return this.open(request, isClientNode(node));
+    if (name === TRANSACTION_IDS_KEYSPACE) {
+      // All callers share it, so a role decides neither its module nor its options.
+      const policy = checkPolicy(readOpening().policy);
+      return this.open(openRequest("open", name, transactionIdsModule, policy), true);
+    }
+    checkRight(role, mode === "open" ? "read" : "write", name);
+    return this.openForReading(request, role);
+  }
+
+  /** Changes nothing but a built-in keyspace's ordered index, which listing needs. */
+  private async openForReading(request: OpenRequest, role: Role): Promise<OpenReply> {
+    const { name } = request;
+    const { core, keyspaces } = this;
+    if (keyspaces.isStarting()) throw stillStarting();
+    await core.lookups.after(routesLookup({ core, keyspaces }, name), BRIEF_LOOKUP, (isCurrent) => {
+      if (!isCurrent) throw callError("NO_LEADER", "not applied", { keyspace: name });
+    });
+    await this.registry.syncIfRemoved(name);
+    const entry = this.entry(name);
+    if (entry === undefined) {
+      const message = `keyspace ${name} does not exist, and the role ${role.name} may not create it: open it first on a member, or with a role that may write it`;
+      throw refusal("ACCESS_DENIED", message, name);
+    }
+    // The request is not forwarded, since another member would serve it with a member's rights.
+    const isBoundElsewhere = async () =>
+      (await core.latestNodes()).some((it) => hasModule(it, keyspaceModule(name)));
+    if (this.moduleOf(name) !== undefined || !(await isBoundElsewhere())) this.checkModule(request);
+    await this.registry.waitUntilReady(name);
+    if (request.options.ordered) await this.order(name, builtInIdOf(this.moduleOf(name) ?? {}));
+    return { number: entry.number };
   }
 
   private async open(request: OpenRequest, mayForward: boolean): Promise<OpenReply> {

@@ -1,5 +1,6 @@
 /** Connects watches to a node's replicas and to remote leaders. */
 
+import { isAccessDenied } from "../../base/roles.ts";
 import { type Key, writeKey } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
@@ -244,7 +245,7 @@ class NodeFeeds {
     const result = await (waits
       ? reads.read(group, request, READ_CALL, {}, checkExists)
       : once()
-    ).catch(() => null);
+    ).catch((error: unknown) => (isAccessDenied(error) ? Promise.reject(error) : null));
     const mismatch = this.core.feed?.mismatch;
     if (mismatch !== undefined) throw mismatch;
     if (!(result instanceof EncodedResult)) return undefined;

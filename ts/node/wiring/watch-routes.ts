@@ -23,6 +23,7 @@ export function watchRoutes(gateway: () => Gateway): Route[] {
       method: "GET",
       path: "/v1/watch",
       access: "data",
+      right: "read",
       answer: async ({ query, signal, lastEvent }) => {
         const { core, keyspaces } = gateway();
         const name = query.get("keyspace");

@@ -4,6 +4,7 @@
  * and shard buffers.
  */
 
+import type { Role } from "../../base/roles.ts";
 import type { Binding } from "./binding.ts";
 import type { Page } from "./pages.ts";
 import type { ReadLease } from "./read-lease.ts";
@@ -78,6 +79,8 @@ export interface ListenOptions {
   readonly advertise?: string;
   /** Enables mutual TLS. Both sides reject certificates not signed by `ca`. */
   readonly tls?: TlsFiles;
+  /** The roles of `tls.roleCas`, in the same order. */
+  readonly roles?: readonly Role[];
 }
 
 /** Certificates and key, as PEM. */
@@ -85,6 +88,8 @@ export interface TlsFiles {
   readonly ca: string;
   /** Authorities that are trusted only for connections from clients. */
   readonly clientCa?: string;
+  /** Like `clientCa`, for each role. */
+  readonly roleCas?: string[];
   readonly cert: string;
   readonly key: string;
   /** The name expected in every node's certificate. Defaults to the dialled host. */

@@ -90,7 +90,9 @@ function startThreadPool(): void {
 }
 
 function nativeTls(tls: TlsFiles | null = null): Binding.NativeTls | null {
-  return tls && { ...tls, clientCa: tls.clientCa ?? "", serverName: tls.serverName ?? null };
+  if (tls === null) return null;
+  const { clientCa = "", roleCas = [], serverName = null } = tls;
+  return { ...tls, clientCa, roleCas, serverName };
 }
 
 class OpenEngine extends KeyCalls {
@@ -166,7 +168,8 @@ class OpenEngine extends KeyCalls {
 
   listen(options: ListenOptions): Promise<string> {
     const { listen, advertise = null, tls } = options;
-    return callNativeAsync(() => this.native.listen({ listen, advertise, tls: nativeTls(tls) }));
+    const roles = (options.roles ?? []).map((it) => ({ read: [...it.read], write: [...it.write] }));
+    return callNativeAsync(() => this.native.listen({ listen, advertise, tls: nativeTls(tls), roles }));
   }
 
   startDialing({ tls }: Pick<ListenOptions, "tls">): Promise<void> {

@@ -108,6 +108,7 @@ export const COMMAND_REFUSAL = {
   unknownGroup: 2,
   storageFailed: 3,
   closed: 5,
+  denied: 6,
 } as const;
 
 /** Kinds of the events "storage failed" and "snapshots fail". */

@@ -5,7 +5,7 @@
  * Anyone who connects sees a certificate and can test guesses against it offline. Secrets must
  * therefore be unguessable, and derivation is deliberately slow to protect weaker ones.
  */
-import { scrypt } from "node:crypto";
+import { createHash, scrypt, timingSafeEqual } from "node:crypto";
 import { existsSync } from "node:fs";
 import { promisify } from "node:util";
 import { kindOf } from "../../base/codec/kind.ts";
@@ -28,13 +28,14 @@ const SEED_BYTES = 32;
 const derive = promisify<string, string, number, typeof COST, Buffer>(scrypt);
 
 /** PEM certificates and key, and the server name that all derived certificates share. */
-export type SharedTls = Required<Omit<TlsFiles, "clientCa">>;
+export type SharedTls = Required<Omit<TlsFiles, "clientCa" | "roleCas">>;
 
 /** A node's secrets. They cannot be read back, because settings get printed and copied. */
 export class Secrets {
   /** The number of secrets. */
   readonly count: number;
   readonly #texts: readonly string[];
+  #digests: readonly Buffer[] | undefined;
   #seeds: Promise<Buffer> | undefined;
   #certificates: Promise<SharedTls> | undefined;
 
@@ -49,15 +50,29 @@ export class Secrets {
    */
   certificates(): Promise<SharedTls> {
     this.#certificates ??= this.#deriveSeeds().then((seeds) => {
-      const { ca, cert, key, serverName } = certify(seeds, new Uint8Array(0));
+      const { ca, cert, key, serverName } = certify(seeds, new Uint8Array(0), []);
       return { ca, cert, key, serverName };
     });
     return this.#certificates;
   }
 
-  /** @internal Returns certificates for a peer port that also admits holders of `clients`. */
-  async certificatesAdmitting(clients: Secrets): Promise<Required<TlsFiles>> {
-    return certify(...(await Promise.all([this.#deriveSeeds(), clients.#deriveSeeds()])));
+  /** @internal Returns certificates for a peer port that also admits `clients` and `roles`. */
+  async certificatesAdmitting(
+    clients: Secrets | undefined,
+    roles: readonly Secrets[],
+  ): Promise<Required<TlsFiles>> {
+    const seedsOf = (secrets: Secrets) => secrets.#deriveSeeds();
+    const ofClients = clients === undefined ? new Uint8Array(0) : seedsOf(clients);
+    return certify(
+      ...(await Promise.all([seedsOf(this), ofClients, Promise.all(roles.map(seedsOf))])),
+    );
+  }
+
+  /** @internal Whether a text is one of the secrets. Its timing reveals nothing about them. */
+  includes(text: string): boolean {
+    this.#digests ??= this.#texts.map(digestOf);
+    const given = digestOf(text);
+    return this.#digests.some((digest) => timingSafeEqual(digest, given));
   }
 
   /** @internal Whether the two have a secret in common. */
@@ -73,8 +88,12 @@ export class Secrets {
   }
 }
 
-function certify(seeds: Uint8Array, clientSeeds: Uint8Array): Required<TlsFiles> {
-  const tls = callNative(() => loadBinding().sharedTls(seeds, clientSeeds));
+function digestOf(text: string): Buffer {
+  return createHash("sha256").update(text).digest();
+}
+
+function certify(seeds: Uint8Array, clientSeeds: Uint8Array, roles: Buffer[]): Required<TlsFiles> {
+  const tls = callNative(() => loadBinding().sharedTls(seeds, clientSeeds, roles));
   return { ...tls, serverName: tls.serverName ?? "" };
 }
 
@@ -97,7 +116,7 @@ export function parseSecrets(value: unknown, name: string): Secrets {
 /** Parses a variable with comma-separated secrets, if it is set. @throws `INVALID_OPTION` */
 export function secretsFromEnvironment(
   environment: Environment,
-  name: "RAFT_KV_SECRET" | "RAFT_KV_CLIENT_SECRET" = "RAFT_KV_SECRET",
+  name: `RAFT_KV_${string}SECRET` = "RAFT_KV_SECRET",
 ): Secrets | undefined {
   const text = readVariable(environment, name);
   if (text === undefined) return undefined;

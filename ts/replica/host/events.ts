@@ -10,7 +10,9 @@ const PEER_STATES = new Map<number, PeerState>([
 ]);
 
 /** Word offsets in the payload of a `call` event. */
-const CALL = { ticket: 0, node: 2, incarnation: 4, isMember: 5, body: 6 } as const;
+const CALL = { ticket: 0, node: 2, incarnation: 4, kind: 5, body: 6 } as const;
+/** The values of its `kind` for a member, and for a client with the first role. */
+const CALLER = { member: 1, firstRole: 2 } as const;
 
 /** Dispatches a cluster event whose payload starts at word `payload`. */
 export function dispatchClusterEvent(
@@ -41,15 +43,18 @@ export function dispatchClusterEvent(
     case EVENT_TYPE.groupStopped:
       listener.groupStopped?.(group);
       break;
-    case EVENT_TYPE.call:
+    case EVENT_TYPE.call: {
+      const kind = words[payload + CALL.kind] as number;
       listener.called?.({
         ticket: readLong(words, payload + CALL.ticket),
         node: readLong(words, payload + CALL.node),
         incarnation: words[payload + CALL.incarnation] as number,
-        isMember: words[payload + CALL.isMember] === 1,
+        isMember: kind === CALLER.member,
+        ...(kind >= CALLER.firstRole && { role: kind - CALLER.firstRole }),
         body: readBytes(from, payload + CALL.body),
       });
       break;
+    }
     case EVENT_TYPE.peerChanged: {
       const state = PEER_STATES.get(words[payload + 2] as number);
       if (state === undefined) break;

@@ -38,6 +38,8 @@ export interface HostCall {
   readonly incarnation: number;
   /** If `false`, the caller has not joined any cluster yet. */
   readonly isMember: boolean;
+  /** The index of a client's role among the node's `roles`. */
+  readonly role?: number;
   /** Borrowed from the event buffer; copy it to retain it. */
   readonly body: Uint8Array;
 }

@@ -224,10 +224,10 @@ export type TransactionReply =
       /** The key that violates a unique index, which may be another shard's. 0.5.0 omits it. */
       readonly violator?: Pick<TermChange, "keyspace" | "key">;
     }
-  /** The request is invalid or too large. */
+  /** The request is invalid, too large, or outside the caller's role. */
   | {
       readonly type: "rejected";
-      readonly code: "INVALID_ARGUMENT" | "TRANSACTION_TOO_LARGE";
+      readonly code: "INVALID_ARGUMENT" | "TRANSACTION_TOO_LARGE" | "ACCESS_DENIED";
       readonly message: string;
     }
   /** This copy of the request had no effect, because the eviction fence refused its stamp. */

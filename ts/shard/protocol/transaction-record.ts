@@ -4,6 +4,19 @@ import type { Key } from "../../base/codec/key.ts";
 /** The keyspace is created by the first transaction with an `id`. */
 export const TRANSACTION_IDS_KEYSPACE = "raft-kv.transaction-ids";
 
+/**
+ * The key of an id's record. Each role has its own ids, so that it can neither read the results of
+ * other callers nor take their ids.
+ */
+export function recordKey(role: string | undefined, id: string): Key {
+  return role === undefined ? id : [role, id];
+}
+
+/** Whether a key is that of one of a role's ids. */
+export function isRecordOf(role: string, key: unknown): boolean {
+  return Array.isArray(key) && key.length === 2 && key[0] === role && typeof key[1] === "string";
+}
+
 /** A committed transaction. */
 export interface TransactionRecord {
   /** Identifies an atomic operation's calls. Empty for an interactive transaction. */

@@ -11,7 +11,7 @@ use rustc_hash::FxHashSet;
 
 use crate::api::engine::Engine;
 use crate::error::EngineError;
-use crate::incoming::{handle_call, handle_request, receive_snapshot};
+use crate::incoming::{Rights, handle_call, handle_request, receive_snapshot};
 use crate::lifecycle::{self, GroupStatus, OpenMode, TransferTarget};
 use crate::network::{IncomingPieces, Member, Peers, Request, Response};
 use crate::node::Work;
@@ -47,7 +47,7 @@ impl Engine {
 
     /// Handles an RPC from another node's engine.
     pub fn handle_call(&self, from: u64, method: u32, body: Bytes) -> Work<Bytes> {
-        handle_call(self.0.clone(), from, method, body).boxed()
+        handle_call(self.0.clone(), from, Rights(None), method, body).boxed()
     }
 
     /// Replaces the set of groups that use the opposite of the configured durability mode.

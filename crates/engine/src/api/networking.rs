@@ -11,7 +11,7 @@ use crate::api::engine::Engine;
 use crate::error::EngineError;
 use crate::health::monitor_links;
 use crate::host::Caller;
-use crate::incoming::{Receiver, dispatch_to_host};
+use crate::incoming::{Receiver, RoleRights, dispatch_to_host};
 use crate::limits::IDENTITY_BITS;
 use crate::network::{CallResponse, Nodes, from_fault, method, transport_error, with_wait};
 use crate::node::{Location, Shared, Work};
@@ -32,6 +32,8 @@ pub struct ListenOptions {
     pub advertise: Option<String>,
     /// Certificates and key. Without them, traffic is unencrypted.
     pub tls: Option<TlsOptions>,
+    /// The rights of each role in `tls`.
+    pub roles: Vec<RoleRights>,
 }
 
 impl Engine {
@@ -151,6 +153,7 @@ async fn call_self(shared: Arc<Shared>, body: Bytes) -> Result<Bytes, EngineErro
         node: shared.identity.node,
         incarnation: u64::from(shared.identity.incarnation),
         member: shared.cluster() != 0,
+        role: None,
     };
     let answer = dispatch_to_host(shared, caller, body).await;
     answer.map_err(from_fault)
@@ -195,7 +198,7 @@ async fn start_dialing(shared: Arc<Shared>, tls: Option<TlsOptions>) -> Result<(
         connect_timeout: CLIENT_CONNECT_TIMEOUT,
         ..TransportOptions::new("", transport_identity(&shared)?)
     };
-    let receiver = Arc::new(Receiver::new(&shared));
+    let receiver = Arc::new(Receiver::new(&shared, Vec::new()));
     let transport = Transport::dial_only(&options, receiver, shared.runtime.clone());
     install(&shared, transport.map_err(transport_error)?);
     Ok(())
@@ -210,12 +213,12 @@ async fn listen(shared: Arc<Shared>, options: ListenOptions) -> Result<String, E
     }
     let identity = transport_identity(&shared)?;
     let advertises = options.advertise.is_some();
+    let receiver = Arc::new(Receiver::new(&shared, options.roles));
     let options = TransportOptions {
         advertise: options.advertise,
         tls: options.tls,
         ..TransportOptions::new(options.listen, identity)
     };
-    let receiver = Arc::new(Receiver::new(&shared));
     let transport = Transport::bind(options, receiver, shared.runtime.clone());
     let transport = transport.map_err(transport_error)?;
     if !advertises && transport.address().ip().is_unspecified() {

@@ -39,6 +39,7 @@ const UNKNOWN: u8 = 3;
 const EXCLUDED: u8 = 4;
 const OUT_OF_ORDER: u8 = 5;
 const PUTS: u8 = 6;
+const DENIED: u8 = 7;
 
 /// Size of the group id and the results flag, written into the entry's reserved header space. The
 /// predecessor batch number from `order.rs` follows them.
@@ -60,6 +61,8 @@ pub(crate) enum Outcome {
     Excluded(LogId),
     /// Not proposed: the entry's predecessor is missing from the leader's log.
     OutOfOrder,
+    /// Not proposed: the sender's role may not write the keyspace.
+    Denied,
 }
 
 impl Outcome {
@@ -80,6 +83,7 @@ impl Outcome {
             }
             Outcome::Unknown => bytes.put_u8(UNKNOWN),
             Outcome::OutOfOrder => bytes.put_u8(OUT_OF_ORDER),
+            Outcome::Denied => bytes.put_u8(DENIED),
             Outcome::Excluded(membership) => {
                 bytes.put_u8(EXCLUDED);
                 put_log_id(&mut bytes, *membership);
@@ -100,6 +104,7 @@ impl Outcome {
                 Outcome::Excluded(get_log_id(&mut bytes))
             }
             Ok(OUT_OF_ORDER) => Outcome::OutOfOrder,
+            Ok(DENIED) => Outcome::Denied,
             _ => Outcome::Unknown,
         }
     }

@@ -479,6 +479,7 @@ impl ProposalGuard {
             Outcome::NotLeader(leader) => self.refuse(Reason::NotLeader, *leader, false),
             Outcome::OutOfOrder | Outcome::Excluded(_) => self.refuse(Reason::NotLeader, 0, false),
             Outcome::Unknown => self.refuse(Reason::NotLeader, 0, true),
+            Outcome::Denied => self.refuse(Reason::Denied, 0, false),
         }
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct Caller {
     pub(crate) incarnation: u64,
     /// Whether it belongs to this node's cluster.
     pub(crate) member: bool,
+    /// The index of a client's role.
+    pub(crate) role: Option<usize>,
 }
 
 #[derive(Default)]

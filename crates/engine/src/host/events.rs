@@ -15,6 +15,9 @@ pub trait StateMachineHost: Send + Sync + 'static {
     fn wake(&self);
 }
 
+/// In a `Call` event, 1 stands for a member, and this for a client with the first role.
+const FIRST_ROLE: u32 = 2;
+
 /// Why commands were refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
@@ -26,6 +29,8 @@ pub(crate) enum Reason {
     StorageFailed = 3,
     /// The group or the engine is closed.
     Closed = 5,
+    /// The client's role may not write the keyspace.
+    Denied = 6,
 }
 
 /// How the storage failed.
@@ -497,7 +502,8 @@ fn write_peer_event(event: &Event, writer: &mut EventWriter<'_>) {
             writer.number(*ticket);
             writer.number(caller.node);
             writer.word(caller.incarnation as u32);
-            writer.word(u32::from(caller.member));
+            let role = caller.role.map(|index| FIRST_ROLE + index as u32);
+            writer.word(role.unwrap_or(caller.member.into()));
             writer.word(body.len() as u32);
             writer.bytes(body);
         }

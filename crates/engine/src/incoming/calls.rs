@@ -8,6 +8,7 @@ use bytes::{Buf, Bytes};
 use crate::error::EngineError;
 use crate::incoming::commands::handle_commands;
 use crate::incoming::read_leases::{Holder, handle_lease_requests, handle_poll};
+use crate::incoming::rights::Rights;
 use crate::incoming::value_reads::{read_records, read_values};
 use crate::lifecycle::{
     Readiness, create_requested, notify_if_removed, offer_snapshot, read_snapshot_piece, readiness,
@@ -20,6 +21,7 @@ use crate::node::Shared;
 pub(crate) async fn handle_call(
     shared: Arc<Shared>,
     from: u64,
+    rights: Rights<'_>,
     method: u32,
     mut body: Bytes,
 ) -> Result<Bytes, EngineError> {
@@ -38,7 +40,7 @@ pub(crate) async fn handle_call(
             Ok(Bytes::new())
         }
         // Not spawned, so that entries are proposed in arrival order.
-        method::COMMANDS => handle_commands(shared, from, body).await,
+        method::COMMANDS => handle_commands(shared, from, rights, body).await,
         method::QUIESCENT_GROUPS => {
             let find = |group| shared.find(group);
             shared.liveness.handle_quiescent_list(from, body, find)
@@ -76,7 +78,7 @@ pub(crate) async fn handle_call(
             let position = body.try_get_u64_le().map_err(|_| malformed())?;
             read_snapshot_piece(&shared, from, group, number, position).await
         }
-        _ => handle_read(&shared, from, method, body)
+        _ => handle_read(&shared, from, rights, method, body)
             .await
             .ok_or_else(malformed),
     }
@@ -104,13 +106,19 @@ fn could_lead(shared: &Shared, from: u64, group: u32, is_asker_stalled: bool) ->
 }
 
 /// Handles the calls of the read path. Returns `None` if the call is unknown or malformed.
-async fn handle_read(shared: &Shared, from: u64, method: u32, body: Bytes) -> Option<Bytes> {
+async fn handle_read(
+    shared: &Shared,
+    from: u64,
+    rights: Rights<'_>,
+    method: u32,
+    body: Bytes,
+) -> Option<Bytes> {
     match method {
-        method::VALUES => read_values(shared, &body),
-        method::RECORDS => read_records(shared, from, &body),
-        method::READ_LEASES => handle_lease_requests(shared, Holder::Follower, from, body),
-        method::CLIENT_LEASES => handle_lease_requests(shared, Holder::Client, from, body),
-        method::INVALIDATIONS => handle_poll(shared, from, body).await,
+        method::VALUES => read_values(shared, rights, &body),
+        method::RECORDS => read_records(shared, from, rights, &body),
+        method::READ_LEASES => handle_lease_requests(shared, Holder::Follower, from, rights, body),
+        method::CLIENT_LEASES => handle_lease_requests(shared, Holder::Client, from, rights, body),
+        method::INVALIDATIONS => handle_poll(shared, from, rights, body).await,
         _ => None,
     }
 }

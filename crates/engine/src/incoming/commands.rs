@@ -16,6 +16,7 @@ use crate::entries::{Records, STORED_HEADER_BYTES, Stamper, batches, is_valid_en
 use crate::error::EngineError;
 use crate::groups::{Endpoint, wake_group};
 use crate::host::Event;
+use crate::incoming::rights::Rights;
 use crate::node::Shared;
 use crate::raft::{Applied, Callback, Commands};
 
@@ -29,6 +30,7 @@ const SHORT_TEXT: u8 = 0x80;
 pub(crate) async fn handle_commands(
     shared: Arc<Shared>,
     from: u64,
+    rights: Rights<'_>,
     body: Bytes,
 ) -> Result<Bytes, EngineError> {
     let whole = body.get(STORED_HEADER_BYTES..).is_some_and(is_valid_entry);
@@ -44,6 +46,10 @@ pub(crate) async fn handle_commands(
             &body[STORED_HEADER_BYTES..],
             results,
         )?;
+        let shard = endpoint.as_ref().and_then(|it| it.shard.as_ref());
+        if shard.is_some_and(|it| !rights.may_write(it.native.keyspace())) {
+            return Ok(Outcome::Denied.encode());
+        }
     }
     let leading = endpoint
         .as_ref()

@@ -14,11 +14,13 @@ use crate::host::{Caller, Event, PeerChange, StreamRefusal};
 use crate::incoming::calls::handle_call;
 use crate::incoming::host_calls::dispatch_to_host;
 use crate::incoming::requests::handle_request;
+use crate::incoming::rights::{Rights, RoleRights};
 use crate::incoming::snapshots::receive_snapshot;
 use crate::network::{IncomingPieces, fault, method};
 use crate::node::Shared;
 
-/// The engine RPCs that clients may call. The host has its own allowlist for host calls.
+/// The engine RPCs that clients may call. The host has its own allowlist for host calls. Each of
+/// these must check the caller's [`Rights`], except `PROGRESS`, which reveals only a log index.
 const CLIENT_METHODS: [u32; 6] = [
     method::COMMANDS,
     method::PROGRESS,
@@ -29,15 +31,21 @@ const CLIENT_METHODS: [u32; 6] = [
 ];
 
 /// The transport's [`Handler`]. Holds the engine weakly.
-pub(crate) struct Receiver(Weak<Shared>);
+pub(crate) struct Receiver {
+    shared: Weak<Shared>,
+    roles: Vec<Arc<RoleRights>>,
+}
 
 impl Receiver {
-    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
-        Self(Arc::downgrade(shared))
+    pub(crate) fn new(shared: &Arc<Shared>, roles: Vec<RoleRights>) -> Self {
+        Self {
+            shared: Arc::downgrade(shared),
+            roles: roles.into_iter().map(Arc::new).collect(),
+        }
     }
 
     fn shared(&self) -> Option<Arc<Shared>> {
-        self.0.upgrade()
+        self.shared.upgrade()
     }
 }
 
@@ -89,6 +97,7 @@ impl Handler for Receiver {
                 node: from.node,
                 incarnation: from.incarnation,
                 member,
+                role: from.role,
             };
             return dispatch_to_host(shared, caller, body).boxed();
         }
@@ -97,9 +106,11 @@ impl Handler for Receiver {
             let what = "the caller is not a member of this cluster";
             return std::future::ready(Err(fault(fault::ENGINE, what))).boxed();
         }
+        // An unknown role has no rights.
+        let role = (from.role).map(|index| self.roles.get(index).cloned().unwrap_or_default());
         let from = from.node;
         async move {
-            let answered = handle_call(shared, from, method, body).await;
+            let answered = handle_call(shared, from, Rights(role.as_deref()), method, body).await;
             answered.map_err(|error| fault(fault::ENGINE, &error.to_string()))
         }
         .boxed()

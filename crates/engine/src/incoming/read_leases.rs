@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::groups::wake_group;
+use crate::incoming::rights::Rights;
 use crate::network::invalidations::{Poll, encode_invalidation};
 use crate::network::lease_messages::{decode_requests, put_reply};
 use crate::node::Shared;
@@ -20,6 +21,7 @@ pub(super) fn handle_lease_requests(
     shared: &Shared,
     holder: Holder,
     from: u64,
+    rights: Rights<'_>,
     body: Bytes,
 ) -> Option<Bytes> {
     let (number, requests) = decode_requests(body)?;
@@ -44,6 +46,7 @@ pub(super) fn handle_lease_requests(
             continue;
         };
         let reply = match holder {
+            _ if !rights.may_read(shard.native.keyspace()) => Err(LeaseObstacle::Version),
             Holder::Follower => group
                 .replica
                 .grant_read_lease(&shard, from, number, &request),
@@ -68,11 +71,18 @@ pub(super) fn handle_lease_requests(
 }
 
 /// Answers once there are writes to report. Returns `None` if the call is malformed.
-pub(super) async fn handle_poll(shared: &Shared, from: u64, body: Bytes) -> Option<Bytes> {
+pub(super) async fn handle_poll(
+    shared: &Shared,
+    from: u64,
+    rights: Rights<'_>,
+    body: Bytes,
+) -> Option<Bytes> {
     let poll = Poll::decode(body)?;
     let invalidation = match shared.find_shard(poll.group) {
-        Some((group, _)) => group.replica.read_grants.poll(from, poll).await,
-        None => None,
+        Some((group, shard)) if rights.may_read(shard.native.keyspace()) => {
+            group.replica.read_grants.poll(from, poll).await
+        }
+        _ => None,
     };
     Some(encode_invalidation(invalidation))
 }

@@ -14,6 +14,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raft_kv_state::Record;
 
 use crate::groups::Endpoint;
+use crate::incoming::rights::Rights;
 use crate::node::Shared;
 
 /// Stands in place of a value's length.
@@ -36,8 +37,8 @@ const ITEM_HEADER_BYTES: usize = 20;
 const RECORD_HEADER_BYTES: usize = 28;
 
 /// Returns the response, or `None` if the request is malformed.
-pub(crate) fn read_values(shared: &Shared, request: &[u8]) -> Option<Bytes> {
-    read_keys(shared, request, |_, _, record, response| {
+pub(crate) fn read_values(shared: &Shared, rights: Rights<'_>, request: &[u8]) -> Option<Bytes> {
+    read_keys(shared, rights, request, |_, _, record, response| {
         let value = match record {
             None => &[][..],
             Some(record) => record.value.whole()?,
@@ -51,37 +52,47 @@ pub(crate) fn read_values(shared: &Shared, request: &[u8]) -> Option<Bytes> {
 
 /// Like [`read_values`], for the cache of the client `from`. Declines shards on which it has no
 /// lease.
-pub(crate) fn read_records(shared: &Shared, from: u64, request: &[u8]) -> Option<Bytes> {
-    read_keys(shared, request, |endpoint, applied, record, response| {
-        let (tenure, index) =
-            endpoint
-                .group
-                .replica
-                .read_grants
-                .stamp_for(endpoint.id, from, applied)?;
-        let value_bytes = record.map_or(0, |it| it.value.length());
-        if value_bytes > CACHED_VALUE_BYTES_MAX {
-            response.put_u32_le(TOO_LARGE);
-            return Some(());
-        }
-        if response.len() + value_bytes > RESPONSE_BYTES_MAX {
-            return None;
-        }
-        let record_bytes = record.map_or(0, |_| RECORD_HEADER_BYTES + value_bytes);
-        response.put_u32_le((ITEM_HEADER_BYTES + record_bytes) as u32);
-        response.put_u32_le(endpoint.id);
-        response.put_u64_le(tenure);
-        response.put_u64_le(index);
-        if let Some(record) = record {
-            response.put_f64_le(record.version as f64);
-            response.put_f64_le(record.size.get());
-            response.put_f64_le(record.expires_ms as f64);
-            // Joined chunks are the encoding of the whole value.
-            response.put_u32_le(0);
-            record.value.append_to(response);
-        }
-        Some(())
-    })
+pub(crate) fn read_records(
+    shared: &Shared,
+    from: u64,
+    rights: Rights<'_>,
+    request: &[u8],
+) -> Option<Bytes> {
+    read_keys(
+        shared,
+        rights,
+        request,
+        |endpoint, applied, record, response| {
+            let (tenure, index) =
+                endpoint
+                    .group
+                    .replica
+                    .read_grants
+                    .stamp_for(endpoint.id, from, applied)?;
+            let value_bytes = record.map_or(0, |it| it.value.length());
+            if value_bytes > CACHED_VALUE_BYTES_MAX {
+                response.put_u32_le(TOO_LARGE);
+                return Some(());
+            }
+            if response.len() + value_bytes > RESPONSE_BYTES_MAX {
+                return None;
+            }
+            let record_bytes = record.map_or(0, |_| RECORD_HEADER_BYTES + value_bytes);
+            response.put_u32_le((ITEM_HEADER_BYTES + record_bytes) as u32);
+            response.put_u32_le(endpoint.id);
+            response.put_u64_le(tenure);
+            response.put_u64_le(index);
+            if let Some(record) = record {
+                response.put_f64_le(record.version as f64);
+                response.put_f64_le(record.size.get());
+                response.put_f64_le(record.expires_ms as f64);
+                // Joined chunks are the encoding of the whole value.
+                response.put_u32_le(0);
+                record.value.append_to(response);
+            }
+            Some(())
+        },
+    )
 }
 
 /// Replaces each index in a response of [`read_records`] by the f64 that `stamp` returns for its
@@ -113,6 +124,7 @@ pub(crate) fn stamp_records(
 /// declines a key by returning `None`.
 fn read_keys(
     shared: &Shared,
+    rights: Rights<'_>,
     mut request: &[u8],
     put: impl Fn(&Endpoint, u64, Option<&Record>, &mut Vec<u8>) -> Option<()>,
 ) -> Option<Bytes> {
@@ -126,7 +138,7 @@ fn read_keys(
         let length = request.try_get_u32_le().ok()?;
         let key = request.split_off(..length as usize)?;
         let answered = shared.find_endpoint(group).and_then(|endpoint| {
-            let (applied, record) = find(&endpoint, key, clock_offset_ms)?;
+            let (applied, record) = find(&endpoint, rights, key, clock_offset_ms)?;
             put(&endpoint, applied, record.as_ref(), &mut response)?;
             endpoint.group.replica.quiescence.touch();
             Some(())
@@ -139,8 +151,14 @@ fn read_keys(
 }
 
 /// A key's latest record and the applied index, unless the read has to be declined.
-fn find(endpoint: &Endpoint, key: &[u8], clock_offset_ms: u64) -> Option<(u64, Option<Record>)> {
+fn find(
+    endpoint: &Endpoint,
+    rights: Rights<'_>,
+    key: &[u8],
+    clock_offset_ms: u64,
+) -> Option<(u64, Option<Record>)> {
     let (replica, shard) = (&endpoint.group.replica, &endpoint.shard.as_ref()?.native);
+    rights.may_read(shard.keyspace()).then_some(())?;
     // The host allows read leases only if it need not see each query.
     shard.read_lease.is_usable().then_some(())?;
     let applied_before = replica.applied_index.load(Ordering::SeqCst);

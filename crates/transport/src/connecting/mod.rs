@@ -7,4 +7,4 @@ mod roles;
 mod secret;
 
 pub(crate) use connector::Connector;
-pub(crate) use roles::MemberVerifier;
+pub(crate) use roles::{Credential, CredentialVerifier};

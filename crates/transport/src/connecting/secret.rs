@@ -5,8 +5,8 @@
 //! have any secret in common, in any position. The CAs never cross-sign, so a retired secret grants
 //! no access.
 //!
-//! The CAs of client secrets certify a member's keys too, so that clients can verify the member.
-//! The member trusts them only for inbound connections from clients.
+//! The CAs of client secrets and roles certify a member's keys too, so that clients can verify the
+//! member. The member trusts them only for inbound connections from clients.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, Error,
@@ -32,11 +32,24 @@ impl TlsOptions {
     /// # Errors
     /// If `seeds` is empty.
     pub fn shared(seeds: &[[u8; 32]], client_seeds: &[[u8; 32]]) -> Result<Self, TransportError> {
+        Self::shared_with_roles(seeds, client_seeds, &[])
+    }
+
+    /// Like [`TlsOptions::shared`], with the seeds of each role.
+    ///
+    /// # Errors
+    /// If `seeds` is empty.
+    pub fn shared_with_roles(
+        seeds: &[[u8; 32]],
+        client_seeds: &[[u8; 32]],
+        roles: &[&[[u8; 32]]],
+    ) -> Result<Self, TransportError> {
         if seeds.is_empty() {
             let text = "at least one secret is required to derive certificates".to_owned();
             return Err(TransportError::InvalidTls(text));
         }
-        certify(seeds, client_seeds).map_err(|error| TransportError::InvalidTls(error.to_string()))
+        certify(seeds, client_seeds, roles)
+            .map_err(|error| TransportError::InvalidTls(error.to_string()))
     }
 
     /// Whether the certificates were derived from a shared secret.
@@ -45,27 +58,30 @@ impl TlsOptions {
     }
 }
 
-fn certify(seeds: &[[u8; 32]], client_seeds: &[[u8; 32]]) -> Result<TlsOptions, Error> {
+fn certify(
+    seeds: &[[u8; 32]],
+    client_seeds: &[[u8; 32]],
+    roles: &[&[[u8; 32]]],
+) -> Result<TlsOptions, Error> {
     let intermediate = KeyPair::generate()?;
     let intermediate_parameters =
         authority("node", &intermediate, BasicConstraints::Constrained(0));
-    let (mut ca, mut client_ca, mut chain) = (String::new(), String::new(), String::new());
-    for (index, seed) in seeds.iter().chain(client_seeds).enumerate() {
-        let key = KeyPair::try_from([&ED25519_KEY_PREFIX[..], seed].concat())?;
-        let parameters = authority("secret", &key, BasicConstraints::Unconstrained);
-        let issuer = CertifiedIssuer::self_signed(parameters, key)?;
-        let trusted = if index < seeds.len() {
-            &mut ca
-        } else {
-            &mut client_ca
-        };
-        trusted.push_str(&issuer.pem());
-        chain.push_str(
-            &intermediate_parameters
-                .signed_by(&intermediate, &issuer)?
-                .pem(),
-        );
-    }
+    let mut chain = String::new();
+    let mut authorities = |seeds: &[[u8; 32]]| -> Result<Vec<u8>, Error> {
+        let mut trusted = String::new();
+        for seed in seeds {
+            let key = KeyPair::try_from([&ED25519_KEY_PREFIX[..], seed].concat())?;
+            let parameters = authority("secret", &key, BasicConstraints::Unconstrained);
+            let issuer = CertifiedIssuer::self_signed(parameters, key)?;
+            trusted.push_str(&issuer.pem());
+            let certificate = intermediate_parameters.signed_by(&intermediate, &issuer)?;
+            chain.push_str(&certificate.pem());
+        }
+        Ok(trusted.into_bytes())
+    };
+    let (ca, client_ca) = (authorities(seeds)?, authorities(client_seeds)?);
+    let role_cas = roles.iter().copied().map(authorities);
+    let role_cas = role_cas.collect::<Result<_, _>>()?;
     let key = KeyPair::generate()?;
     let mut parameters = non_expiring("node", &key);
     parameters.subject_alt_names =
@@ -78,8 +94,9 @@ fn certify(seeds: &[[u8; 32]], client_seeds: &[[u8; 32]]) -> Result<TlsOptions, 
     let certificate =
         parameters.signed_by(&key, &Issuer::new(intermediate_parameters, intermediate))?;
     Ok(TlsOptions {
-        ca: ca.into_bytes(),
-        client_ca: client_ca.into_bytes(),
+        ca,
+        client_ca,
+        role_cas,
         certificate: (certificate.pem() + &chain).into_bytes(),
         key: key.serialize_pem().into_bytes(),
         server_name: Some(NODE_NAME.to_owned()),

@@ -11,7 +11,7 @@ use super::handshake::{first, validate_hello};
 use super::receiver;
 use super::slots::Admission;
 use super::snapshot_receiver;
-use crate::connecting::MemberVerifier;
+use crate::connecting::{Credential, CredentialVerifier};
 use crate::error::{Refusal, RefusalReason};
 use crate::messages::link::Link;
 use crate::messages::{Frames, Outbox, PeerIdentity, refusal_to_wire, wire};
@@ -24,19 +24,20 @@ type Responses = Map<Frames, fn(wire::Frame) -> Result<wire::Frame, Status>>;
 #[derive(Clone)]
 pub(crate) struct Acceptor {
     core: Arc<Core>,
-    members: MemberVerifier,
+    credentials: CredentialVerifier,
 }
 
 impl Acceptor {
-    pub(crate) fn new(core: Arc<Core>, members: MemberVerifier) -> Self {
-        Self { core, members }
+    pub(crate) fn new(core: Arc<Core>, credentials: CredentialVerifier) -> Self {
+        Self { core, credentials }
     }
 
-    /// Whether the request's connection was authenticated with a member's credentials.
-    fn is_trusted<T>(&self, request: &Request<T>) -> bool {
+    /// The credential with which the request's connection was authenticated.
+    fn credential<T>(&self, request: &Request<T>) -> Result<Credential, Status> {
         let tls = request.extensions().get::<TlsConnectInfo<Admission>>();
         let chain = tls.and_then(TlsConnectInfo::peer_certs);
-        self.members.accepts(&chain.unwrap_or_default())
+        let credential = self.credentials.identify(&chain.unwrap_or_default());
+        credential.ok_or_else(|| Status::unauthenticated("unknown certificate"))
     }
 
     fn admit(
@@ -70,12 +71,12 @@ impl Link for Acceptor {
 
     async fn exchange(self, request: Request<Streaming<wire::Frame>>) -> Result<Responses, Status> {
         let admission = request.extensions().get::<Admission>().cloned();
-        let is_trusted = self.is_trusted(&request);
+        let credential = self.credential(&request)?;
         let mut inbound = request.into_inner();
         let first = first(&mut inbound).await?;
         // One-off calls go to an address rather than to a node.
         let is_lasting = first.hello.as_ref().is_some_and(|it| it.expected_node != 0);
-        let validated = validate_hello(&self.core, first.hello, first.refusal, is_trusted).await?;
+        let validated = validate_hello(&self.core, first.hello, first.refusal, credential).await?;
         let admit =
             |peer: PeerIdentity| self.admit(peer.node, is_lasting, admission).map(|()| peer);
         match validated.and_then(admit) {
@@ -89,10 +90,15 @@ impl Link for Acceptor {
                 self.core.announce_on(&outbox, peer.node);
                 outbox.open();
                 let core = self.core.clone();
-                let client = is_client(peer.node).then(|| {
-                    let key = (peer.node, accepted);
-                    ClientStream::register(core.clients.clone(), key, outbox.clone(), is_lasting)
-                });
+                let register = || {
+                    let (clients, key) = (core.clients.clone(), (peer.node, accepted));
+                    ClientStream::register(clients, key, peer.role, outbox.clone(), is_lasting)
+                        .ok_or_else(|| {
+                            core.release(accepted);
+                            Status::permission_denied("the id belongs to a client of another role")
+                        })
+                };
+                let client = is_client(peer.node).then(register).transpose()?;
                 self.core.spawn(receiver::serve(
                     core, accepted, peer, inbound, outbox, client,
                 ));
@@ -112,7 +118,7 @@ impl Link for Acceptor {
         request: Request<Streaming<wire::SnapshotFrame>>,
     ) -> Result<Self::Replies, Status> {
         let admission = request.extensions().get::<Admission>().cloned();
-        let is_trusted = self.is_trusted(&request);
-        snapshot_receiver::accept(&self.core, request.into_inner(), admission, is_trusted).await
+        let credential = self.credential(&request)?;
+        snapshot_receiver::accept(&self.core, request.into_inner(), admission, credential).await
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tonic::{Status, Streaming};
 
+use crate::connecting::Credential;
 use crate::error::{Refusal, RefusalReason, truncate_text};
 use crate::limits::HELLO_TIMEOUT;
 use crate::messages::{PeerIdentity, refusal_from_wire, wire};
@@ -19,14 +20,14 @@ pub(crate) async fn first<T>(inbound: &mut Streaming<T>) -> Result<T, Status> {
 }
 
 /// Validates the dialer's hello and reports a refusal by either side. The caller must send an
-/// `Ok(Err(_))` refusal to the dialer. `is_trusted` means that it has a member's credentials.
+/// `Ok(Err(_))` refusal to the dialer.
 ///
 /// Refusals that involve a client are not reported, because some of them make a member stop.
 pub(crate) async fn validate_hello(
     core: &Arc<Core>,
     hello: Option<wire::Hello>,
     refusal: Option<wire::Refusal>,
-    is_trusted: bool,
+    credential: Credential,
 ) -> Result<Result<PeerIdentity, Refusal>, Status> {
     let (node, address) = hello
         .as_ref()
@@ -35,9 +36,14 @@ pub(crate) async fn validate_hello(
         return Err(Status::unavailable(CUT_OFF));
     }
     if let Some(hello) = hello.as_ref().filter(|hello| is_client(hello.node)) {
-        return Ok(core.admit(hello, 0).await);
+        let role = match credential {
+            Credential::Role(index) => Some(index),
+            Credential::Member | Credential::Client => None,
+        };
+        let admitted = core.admit(hello, 0).await;
+        return Ok(admitted.map(|peer| PeerIdentity { role, ..peer }));
     }
-    if !is_trusted {
+    if credential != Credential::Member {
         let text =
             "a client secret does not allow membership: give all members the same option secret";
         return Ok(Err(Refusal::ours(RefusalReason::Tls, text.to_owned())));

@@ -198,7 +198,10 @@ impl Receiver {
             if !same {
                 return Err(malformed("a stream's node changed"));
             }
-            self.peer = self.core.admit(&hello, 0).await?;
+            self.peer = PeerIdentity {
+                role: self.peer.role,
+                ..self.core.admit(&hello, 0).await?
+            };
         }
         if let Some(ping) = frame.ping.take() {
             if ping.incarnation != self.peer.incarnation {

@@ -10,6 +10,7 @@ use tonic::{Status, Streaming};
 
 use super::handshake::{first, validate_hello};
 use super::slots::Admission;
+use crate::connecting::Credential;
 use crate::error::{Refusal, RefusalReason};
 use crate::limits::SNAPSHOT_HEADER_BYTES_MAX;
 use crate::messages::convert::snapshot_fault;
@@ -27,14 +28,14 @@ pub(crate) async fn accept(
     core: &Arc<Core>,
     mut inbound: Streaming<wire::SnapshotFrame>,
     admission: Option<Admission>,
-    is_trusted: bool,
+    credential: Credential,
 ) -> Result<BoxStream<'static, Result<wire::SnapshotReply, Status>>, Status> {
     let (hello, refusal) = match first(&mut inbound).await?.kind {
         Some(Frame::Hello(hello)) => (Some(hello), None),
         Some(Frame::Refusal(refusal)) => (None, Some(refusal)),
         _ => (None, None),
     };
-    let validated = validate_hello(core, hello, refusal, is_trusted)
+    let validated = validate_hello(core, hello, refusal, credential)
         .await?
         .and_then(|peer| {
             if peer.cluster == 0 || core.cluster() == 0 || is_client(peer.node) {

@@ -30,6 +30,9 @@ pub struct PeerIdentity {
     pub protocol: u32,
     /// The data format version of the peer's upper layers.
     pub format_version: u32,
+    /// The index of a client's role in `TlsOptions::role_cas`. It comes from the certificate, and
+    /// never from the hello.
+    pub role: Option<usize>,
 }
 
 impl PeerIdentity {
@@ -133,6 +136,7 @@ impl LocalIdentity {
             address: hello.address.as_str().into(),
             protocol,
             format_version: hello.format_version,
+            role: None,
         })
     }
 }

@@ -20,6 +20,7 @@ const ITEM_OVERHEAD_BYTES: usize = 256;
 type StreamKey = (u64, u64);
 
 struct Stream {
+    role: Option<usize>,
     outbox: Arc<Outbox>,
     /// False for the stream of a one-off call, on which the client handles no calls.
     accepts_calls: bool,
@@ -107,20 +108,30 @@ pub(crate) struct ClientStream {
 }
 
 impl ClientStream {
+    /// Returns `None` if the id is connected with another role. The new stream would receive what
+    /// is pushed to that client.
     pub(crate) fn register(
         clients: Arc<Clients>,
         key: StreamKey,
+        role: Option<usize>,
         outbox: Arc<Outbox>,
         accepts_calls: bool,
-    ) -> Self {
+    ) -> Option<Self> {
         let stream = Stream {
+            role,
             outbox,
             accepts_calls,
             inbound_bytes: 0,
             charged: 0,
         };
-        clients.state.lock().streams.insert(key, stream);
-        Self { clients, key }
+        let mut state = clients.state.lock();
+        let other = state.streams.range((key.0, 0)..=(key.0, u64::MAX)).next();
+        if other.is_some_and(|(_, it)| it.role != role) {
+            return None;
+        }
+        state.streams.insert(key, stream);
+        drop(state);
+        Some(Self { clients, key })
     }
 
     /// Charges the stream for its outbox and for the inbound items that it currently holds.

@@ -121,7 +121,7 @@ export class Archive {
     const flags = only === undefined ? [] : ["--keyspace", only];
     if (category !== undefined) flags.push("--prefix", JSON.stringify([category]));
     const mark = this.timeline.mark();
-    await runCli(address, [kind, location, ...flags], node.nodeEnv.wrapper);
+    await runCli(address, [kind, location, ...flags], node.nodeEnv);
     const lacking = only === undefined ? [] : KEYSPACES.filter((name) => name !== only);
     this.unchecked.push({ kind, location, lacking, category, span: this.timeline.spanSince(mark) });
   }

@@ -1,6 +1,7 @@
 /** Runs the CLI against a node's admin server, as an operator would. */
 import { fileURLToPath } from "node:url";
 import { startCommand } from "../../../integration/process/support/programs.ts";
+import type { ChaosNode } from "../../support/chaos-node.ts";
 
 const CLI = fileURLToPath(new URL("../../../../dist/cli.mjs", import.meta.url));
 const TOKEN = "the-token-of-the-shop-in-tests-only";
@@ -19,10 +20,11 @@ export class CliFailed extends Error {
   }
 }
 
-/** @param wrapper - The command prefix that enters the node's network. @throws `CliFailed` */
-export async function runCli(address: string, args: string[], wrapper: readonly string[] = []) {
-  const [command, ...rest] = [...wrapper, process.execPath, CLI, ...args, "--json"];
-  const environment = { RAFT_KV_CONNECT: address, RAFT_KV_ADMIN_TOKEN: TOKEN };
+/** @param nodeEnv - The node's network and secret, if it has them. @throws `CliFailed` */
+export async function runCli(address: string, args: string[], nodeEnv?: ChaosNode["nodeEnv"]) {
+  const [command, ...rest] = [...(nodeEnv?.wrapper ?? []), process.execPath, CLI, ...args, "--json"];
+  const { RAFT_KV_SECRET = "" } = nodeEnv?.environment ?? {};
+  const environment = { RAFT_KV_SECRET, RAFT_KV_CONNECT: address, RAFT_KV_ADMIN_TOKEN: TOKEN };
   const { code, errors } = await startCommand(command as string, rest, environment).ended;
   if (code !== 0) throw new CliFailed(args, errors);
 }

@@ -1,6 +1,7 @@
 /** Every feature of the shop. */
 import type { Feature } from "../feature.ts";
 import { alarms } from "./alarms.ts";
+import { auditor } from "./auditor.ts";
 import { bulk } from "./bulk.ts";
 import { checkout } from "./checkout.ts";
 import { deposits } from "./deposits.ts";
@@ -21,6 +22,7 @@ import { watches } from "./watches.ts";
 
 export const FEATURES: readonly Feature[] = [
   alarms,
+  auditor,
   bulk,
   checkout,
   deposits,

@@ -61,6 +61,7 @@ export class ReadView implements ListedShard {
   readonly indexBuilder: ListedShard["indexBuilder"] = NO_INDEX;
   readonly coverage: ListedShard["coverage"];
   readonly view: ShardView;
+  readonly keyspace: string;
   private readonly source: ViewSource;
   private readonly module: ValuePerKey;
   private readonly blocked: readonly BlockedKeys[];
@@ -77,6 +78,7 @@ export class ReadView implements ListedShard {
     this.engine = engine;
     this.source = source;
     this.view = view;
+    this.keyspace = source.keyspace;
     this.group = source.group;
     this.range = { start: source.range.start, end: source.range.end };
     this.module = source.module;
