@@ -12,7 +12,6 @@ import { READ_CALL, READ_KIND } from "../../../ts/calls/read/read-rpc.ts";
 import { SNAPSHOT_CALL } from "../../../ts/calls/read/snapshot-reads.ts";
 import { connect, createNode, openStore, type RaftKVClient, type RaftKVNode } from "../../../ts/index.ts";
 import { adminRoutes } from "../../../ts/node/wiring/admin-routes.ts";
-import type { NativeShard } from "../../../ts/shard/leader/native-shard.ts";
 import { type ShardRead, shardRead } from "../../../ts/shard/protocol/requests.ts";
 import type { TransactionRequest } from "../../../ts/shard/protocol/transaction-messages.ts";
 import { expectCode } from "../node/support/errors.ts";
@@ -206,10 +205,10 @@ it("the engine reads stored values only in the role's keyspaces", async () => {
 
 it("the engine grants read leases only on the role's keyspaces", async () => {
   const { engine } = gatewayCoreOf(analyst);
-  const { host, nodeId } = coreOf(member);
+  const { nodeId } = coreOf(member);
   const outcomeOf = (name: string) => {
     const { shard } = placeIn(name);
-    const { version } = (host.replica(shard)!.machine as NativeShard).binding!;
+    const version = lifecycleOf(member).gateway().keyspaces.get(name).readVersion!;
     const request = () => engine.requestClientLease(shard, nodeId, version, 1_000);
     const lease = request()!;
     return eventually("an answer to the request for a lease", () => {
@@ -227,7 +226,7 @@ const OPEN_ROUTES = {
 };
 
 it("every HTTP route is closed to a role, or checks its right on the keyspace", async () => {
-  const node = await openNode({ admin: { port: 0 }, roles: ROLES });
+  const node = await openNode({ admin: { port: 0, token: SECRET }, roles: ROLES });
   await openStore({ kv: node.kv, name: "orders" });
   await openStore({ kv: node.kv, name: "invoices" });
   const send = async (method: string, path: string, token: string, args: Record<string, string>) => {

@@ -47,7 +47,7 @@ it("a reader gets, lists, watches and reads indexes, snapshots and transactions"
   const store = await openStore({ kv: analyst.kv, name: "orders", indexes });
   const order = { tenant: "acme" };
   expect(await store.get("o-1")).toEqual(order);
-  expect(await Array.fromAsync(store.list({}))).toMatchObject([{ key: "o-1" }]);
+  expect((await store.list()).entries).toMatchObject([{ key: "o-1" }]);
   expect(await store.index("tenant").count({ prefix: ["acme"] })).toBe(1);
   expect(await store.snapshot((it) => it.get("o-1"))).toEqual(order);
   expect(await store.transaction((tx) => tx.get("o-1"))).toEqual(order);
@@ -89,7 +89,7 @@ it("every read of another keyspace is denied, without failing the reads beside i
     () => hidden.query("ada", "get"),
     () => hidden.query("ada", "get", { consistency: "stale" }),
     () => Array.fromAsync(hidden.keys()),
-    () => Array.fromAsync(hidden.list({}, "get")),
+    () => hidden.list({ query: "get" }),
     () => hidden.count({}),
     () => hidden.index("tenant").count({}),
     () => Array.fromAsync(hidden.watch({ present: true })),
@@ -154,7 +154,10 @@ it("a part's name covers all its data, and only a writer creates it", async () =
   await worker.close();
 
   const seen = await openQueue<string>("mail", { kv: analyst.kv });
-  expect(await seen.getJob("reminder")).toMatchObject({ data: "later" });
+  expect(await seen.get("reminder")).toMatchObject({ data: "later" });
+  expect(await seen.get("unknown")).toBeUndefined();
+  expect(await seen.counts()).toMatchObject({ delayed: 1 });
+  expect((await seen.list("delayed")).jobs).toHaveLength(1);
   await expectDenied(() => seen.add("forged"), "analyst", "write", "mail");
   await expectDenied(() => seen.pause(), "analyst", "write", "mail");
   for (const open of [openCache, openChannels, openLocks])
