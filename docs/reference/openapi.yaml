@@ -534,7 +534,12 @@ paths:
         default: { $ref: "#/components/responses/Failure" }
 components:
   securitySchemes:
-    token: { type: http, scheme: bearer, description: The node's admin.dataToken or the secret of a role. }
+    token:
+      {
+        type: http,
+        scheme: bearer,
+        description: The node's admin.dataToken or the secret of a role.,
+      }
   schemas:
     Value:
       description: >-

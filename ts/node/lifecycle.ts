@@ -395,7 +395,11 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     return this.listen(settings, dashboardServerRoutes(this, hasData));
   }
 
-  private async listen(settings: AdminSettings, routes: readonly Route[], roles?: NodeSettings["roles"]): Promise<AdminServer> {
+  private async listen(
+    settings: AdminSettings,
+    routes: readonly Route[],
+    roles?: NodeSettings["roles"],
+  ): Promise<AdminServer> {
     const { logger = consoleLogger("admin"), logLevel } = this.settings;
     const server = await AdminServer.listen(settings, routes, roles);
     server.saveToken((message) => new NodeLog(logger, logLevel).write("warn", message));

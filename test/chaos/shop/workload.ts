@@ -107,13 +107,22 @@ export class Workload {
     const audit = settings.isRestoring
       ? () => checkShop(shop, new Journal(), alwaysWithout(["packing"]))
       : () => checkShop(shop, identity.journal);
-    const caller: Caller = { ...identity, shop, now, metrics: () => node.metrics(), audit, auditor };
+    const caller: Caller = {
+      ...identity,
+      shop,
+      now,
+      metrics: () => node.metrics(),
+      audit,
+      auditor,
+    };
     this.caller = caller;
     this.process = process;
     this.settings = settings;
     this.features = FEATURES.filter(
       (it) =>
-        !(it.needsRoles && auditor === undefined) && !(it.needsThisBuild && settings.isMixed) && !(it.stopsForRestore && settings.isRestoring),
+        !(it.needsRoles && auditor === undefined) &&
+        !(it.needsThisBuild && settings.isMixed) &&
+        !(it.stopsForRestore && settings.isRestoring),
     );
     const actions = this.features.flatMap((feature) => Object.entries(feature.actions ?? {}));
     const services = this.features.flatMap((feature) => Object.entries(feature.services ?? {}));

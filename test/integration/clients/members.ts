@@ -3,6 +3,8 @@ import { afterEach } from "vitest";
 import {
   type ClientOptions,
   connect,
+  type Key,
+  type Keyspace,
   type NodeOptions,
   type RaftKVClient,
   type RaftKVNode,
@@ -42,6 +44,12 @@ export async function newClient(
 export async function openCounts({ kv }: Pick<RaftKVNode, "kv">) {
   await kv.init();
   return kv.openKeyspace("counts", counterModule, null, ONE_SHARD);
+}
+
+/** A keyspace's handle, without opening it. */
+export function handleOf(kv: RaftKVNode["kv"], name: string) {
+  type Handle = Keyspace<Key, unknown, unknown, unknown, unknown>;
+  return (kv as unknown as { keyspace(name: string): Handle }).keyspace(name);
 }
 
 /** Starts durable members that serve the keyspace "counts". */

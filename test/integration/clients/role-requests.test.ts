@@ -10,7 +10,13 @@ import { encodeValue } from "../../../ts/base/codec/value.ts";
 import { HASH_END } from "../../../ts/base/limits.ts";
 import { READ_CALL, READ_KIND } from "../../../ts/calls/read/read-rpc.ts";
 import { SNAPSHOT_CALL } from "../../../ts/calls/read/snapshot-reads.ts";
-import { connect, createNode, openStore, type RaftKVClient, type RaftKVNode } from "../../../ts/index.ts";
+import {
+  connect,
+  createNode,
+  openStore,
+  type RaftKVClient,
+  type RaftKVNode,
+} from "../../../ts/index.ts";
 import { adminRoutes } from "../../../ts/node/wiring/admin-routes.ts";
 import { type ShardRead, shardRead } from "../../../ts/shard/protocol/requests.ts";
 import type { TransactionRequest } from "../../../ts/shard/protocol/transaction-messages.ts";
@@ -29,7 +35,13 @@ let member: RaftKVNode;
 let analyst: RaftKVClient;
 
 beforeAll(async () => {
-  member = createNode({ dataDir: ":memory:", listen: "127.0.0.1:0", secret: SECRET, roles: ROLES, logger: null });
+  member = createNode({
+    dataDir: ":memory:",
+    listen: "127.0.0.1:0",
+    secret: SECRET,
+    roles: ROLES,
+    logger: null,
+  });
   await member.fleet.activate("a");
   await member.kv.init();
   for (const name of ["orders", "salaries"])
@@ -53,7 +65,13 @@ function placeIn(name: string) {
   const writer = new Writer();
   writeKey(writer, "key");
   const { hash, fingerprint } = core.engine.hashKey(number, writer.copy())!;
-  return { number, hash, fingerprint, shard: core.engine.findGroup(number, hash)!, key: writer.copy() };
+  return {
+    number,
+    hash,
+    fingerprint,
+    shard: core.engine.findGroup(number, hash)!,
+    key: writer.copy(),
+  };
 }
 
 async function expectDenied(sent: Promise<unknown>, text: string): Promise<void> {
@@ -108,7 +126,10 @@ async function checkTransactions(): Promise<void> {
     probe: {},
   };
   const expectRejected = async (shard: number, request: object, text: string) =>
-    expect(await router.send(shard, request as TransactionRequest, 0), inspect(request)).toMatchObject({
+    expect(
+      await router.send(shard, request as TransactionRequest, 0),
+      inspect(request),
+    ).toMatchObject({
       type: "rejected",
       message: expect.stringContaining(text),
     });
@@ -118,19 +139,40 @@ async function checkTransactions(): Promise<void> {
     if ("keys" in fields && type !== "renew" && type !== "release")
       await expectRejected(orders.shard, { ...fields, type, keys: [write] }, NO_WRITE);
   }
-  const parts = [[salaries.shard, 1], [orders.shard, 1]];
+  const parts = [
+    [salaries.shard, 1],
+    [orders.shard, 1],
+  ];
   await expectRejected(orders.shard, { ...decide, keys: [read, read], parts }, NO_READ);
-  await expectRejected(salaries.shard, { ...decide, keys: [read, read], parts: [[98, 1], [99, 1]] }, NO_READ);
+  await expectRejected(
+    salaries.shard,
+    {
+      ...decide,
+      keys: [read, read],
+      parts: [
+        [98, 1],
+        [99, 1],
+      ],
+    },
+    NO_READ,
+  );
   const term = { keyspace: "salaries", index: "email", term: "1:ada", key: "key", hash: 0 };
   const change = { place: 0, keyspace: "orders", key: "key", before: [], after: [] };
-  await expectRejected(orders.shard, { ...decide, gains: [term] }, "may not write keyspace salaries");
+  await expectRejected(
+    orders.shard,
+    { ...decide, gains: [term] },
+    "may not write keyspace salaries",
+  );
   await expectRejected(orders.shard, { ...decide, termChanges: [change] }, NO_WRITE);
 }
 
 async function checkSnapshotReads(): Promise<void> {
   const { shard, hash, fingerprint, number } = placeIn("salaries");
   // Only a member can make the analyst a holder of this snapshot.
-  const { id } = await (await lifecycleOf(member).service()).snapshots.requests!.open([{ name: "salaries", number }], gatewayCoreOf(analyst).nodeId);
+  const { id } = await (await lifecycleOf(member).service()).snapshots.requests!.open(
+    [{ name: "salaries", number }],
+    gatewayCoreOf(analyst).nodeId,
+  );
   const read = encodeValue(shardRead.answer("key", hash, fingerprint, "get"));
   await expectDenied(call(SNAPSHOT_CALL.read, { reads: [[id, shard, read]] }), NO_READ);
 }
@@ -141,13 +183,19 @@ const OPEN_CALLS: Readonly<Record<string, string | (() => Promise<void>)>> = {
   transactions: checkTransactions,
   [SNAPSHOT_CALL.read]: checkSnapshotReads,
   [SNAPSHOT_CALL.open]: () => {
-    const keyspaces = ["orders", "salaries"].map((name) => ({ name, number: placeIn(name).number }));
+    const keyspaces = ["orders", "salaries"].map((name) => ({
+      name,
+      number: placeIn(name).number,
+    }));
     return expectDenied(call(SNAPSHOT_CALL.open, { keyspaces }), NO_READ);
   },
   openKeyspace: async () => {
     const request = { mode: "open", module: {}, policy: { maxShards: 1 }, options: {}, token: "" };
     await expectDenied(call("openKeyspace", { ...request, name: "salaries" }), NO_READ);
-    await expectDenied(call("openKeyspace", { ...request, name: "orders", mode: "register" }), NO_WRITE);
+    await expectDenied(
+      call("openKeyspace", { ...request, name: "orders", mode: "register" }),
+      NO_WRITE,
+    );
   },
   addIndexes: () => expectDenied(call("addIndexes", { name: "orders", indexes: {} }), NO_WRITE),
   endIndexStage: () =>
@@ -178,7 +226,14 @@ it("every RPC is closed to a role, or checks its rights", async () => {
 it("the engine's methods for clients are those that are checked here and in its tests", () => {
   const source = readFileSync("crates/engine/src/incoming/handler.rs", "utf8");
   const methods = /const CLIENT_METHODS[^=]*= \[([^\]]*)\]/.exec(source)?.[1]?.match(/(?<=::)\w+/g);
-  expect(methods).toEqual(["COMMANDS", "PROGRESS", "VALUES", "CLIENT_LEASES", "INVALIDATIONS", "RECORDS"]);
+  expect(methods).toEqual([
+    "COMMANDS",
+    "PROGRESS",
+    "VALUES",
+    "CLIENT_LEASES",
+    "INVALIDATIONS",
+    "RECORDS",
+  ]);
 });
 
 it("the engine denies a command once, and logs nothing", async () => {
@@ -196,7 +251,11 @@ it("the engine reads stored values only in the role's keyspaces", async () => {
   const hasValue = async (name: string) => {
     const { shard, key } = placeIn(name);
     const request = Buffer.concat([new Uint8Array(Uint32Array.of(shard, key.length).buffer), key]);
-    const reply = await gatewayCoreOf(analyst).engine.readValues(coreOf(member).nodeId, request, TIMEOUT_MS);
+    const reply = await gatewayCoreOf(analyst).engine.readValues(
+      coreOf(member).nodeId,
+      request,
+      TIMEOUT_MS,
+    );
     return Buffer.from(reply).includes(VALUE);
   };
   await eventually("an answer from the engine", () => hasValue("orders"));
@@ -222,28 +281,37 @@ it("the engine grants read leases only on the role's keyspaces", async () => {
 /** The HTTP routes that are open to roles. */
 const OPEN_ROUTES = {
   read: "get query keys watch index/status index/list index/count queue/jobs queue/job dashboard/keys dashboard/value dashboard/jobs",
-  write: "command queue/retry queue/remove queue/cancel queue/drain queue/limit queue/retry-dead queue/remove-dead queue/pause queue/resume",
+  write:
+    "command queue/retry queue/remove queue/cancel queue/drain queue/limit queue/retry-dead queue/remove-dead queue/pause queue/resume",
 };
 
 it("every HTTP route is closed to a role, or checks its right on the keyspace", async () => {
   const node = await openNode({ admin: { port: 0, token: SECRET }, roles: ROLES });
   await openStore({ kv: node.kv, name: "orders" });
   await openStore({ kv: node.kv, name: "invoices" });
-  const send = async (method: string, path: string, token: string, args: Record<string, string>) => {
+  const send = async (
+    method: string,
+    path: string,
+    token: string,
+    args: Record<string, string>,
+  ) => {
     const query = method === "GET" ? `?${new URLSearchParams(args)}` : "";
     const response = await fetch(`http://${node.fleet.adminAddress}${path}${query}`, {
       method,
       headers: { authorization: `Bearer ${token}`, "content-type": "application/json" },
       ...(method === "POST" && { body: JSON.stringify(args) }),
     });
-    if (response.status === 403) return (await response.text());
+    if (response.status === 403) return await response.text();
     await response.body?.cancel();
     return response.status;
   };
   const { analyst, billing } = ROLES;
   for (const { method, path, access } of adminRoutes(lifecycleOf(node))) {
     if (access === "anybody") continue;
-    const [right] = Object.entries(OPEN_ROUTES).find(([, all]) => all.split(" ").includes(path.replace(/^\/(v1\/)?/, ""))) ?? [];
+    const [right] =
+      Object.entries(OPEN_ROUTES).find(([, all]) =>
+        all.split(" ").includes(path.replace(/^\/(v1\/)?/, "")),
+      ) ?? [];
     const ask = (keyspace: string) => send(method, path, analyst.secret, { keyspace });
     if (right === undefined) expect(await ask("orders")).toContain(`analyst may not use ${path}:`);
     else if (right === "write") expect(await ask("orders"), path).toContain(NO_WRITE);
@@ -256,5 +324,10 @@ it("every HTTP route is closed to a role, or checks its right on the keyspace", 
   for (const secret of billing.secret) expect(await send("POST", "/v1/get", secret, get)).toBe(200);
   expect(await send("POST", "/v1/get", `${analyst.secret}2`, get)).toBe(401);
   expect(await send("POST", "/v1/get?keyspace=invoices", analyst.secret, { key: "a" })).toBe(400);
-  expect(await send("POST", "/v1/command", billing.secret[0], { ...get, argument: { type: "delete" } as never })).toBe(200);
+  expect(
+    await send("POST", "/v1/command", billing.secret[0], {
+      ...get,
+      argument: { type: "delete" } as never,
+    }),
+  ).toBe(200);
 });

@@ -14,7 +14,7 @@ import { raftKv } from "../cli/support.ts";
 import { freeAddresses, QUICK_CLUSTER } from "../node/support/cluster.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { newNode, scratchDirectory } from "../node/support/nodes.ts";
-import { newClient, openCounts, SECRET, startMembers } from "./members.ts";
+import { handleOf, newClient, openCounts, SECRET, startMembers } from "./members.ts";
 
 const [OLD, NEW] = ["the-old-secret-of-the-role", "the-new-secret-of-the-role"];
 const PATIENT = { retry: 30 };
@@ -69,7 +69,10 @@ it("serve takes roles from its environment, for clients and for the CLI", async 
   const RAFT_KV_TLS_CA = (await raftKv(["ca"], environment)).output;
   const asAnalyst = (...args: string[]) =>
     raftKv([...args, "--connect", admin], { RAFT_KV_TLS_CA, RAFT_KV_ADMIN_TOKEN: NEW });
-  expect(await asAnalyst("get", "store", "a")).toMatchObject({ code: 0, output: expect.stringContaining("7") });
+  expect(await asAnalyst("get", "store", "a")).toMatchObject({
+    code: 0,
+    output: expect.stringContaining("7"),
+  });
   expect((await asAnalyst("status")).errors).toContain("the role analyst may not use /v1/status");
 });
 
@@ -91,9 +94,10 @@ it("a writer commits across groups, with unique indexes and ids", async () => {
   await openStore({ kv, name: "users", indexes, policy: { minShards: 2, maxShards: 2 } });
   const logins = await openStore({ kv, name: "logins", policy: { maxShards: 1 } });
   const signUp = (user: string) =>
-    kv.atomic()
-      .command(kv.keyspace("users"), user, { type: "set", value: { email: "ada@example.com" } })
-      .command(kv.keyspace("logins"), "all", { type: "increment", amount: 1 })
+    kv
+      .atomic()
+      .command(handleOf(kv, "users"), user, { type: "set", value: { email: "ada@example.com" } })
+      .command(handleOf(kv, "logins"), "all", { type: "increment", amount: 1 })
       .commit({ id: user });
   expect(await signUp("ada")).toEqual(await signUp("ada"));
   await expectCode(() => signUp("bob"), "UNIQUE_VIOLATION");
@@ -107,12 +111,12 @@ it("a role needs only the name of a part", async () => {
   const open = async (clientSecret: string) => {
     const { kv } = await newClient(seeds, { clientSecret });
     return {
-      cache: await openCache("cache", { kv }),
+      cache: await openCache("cache", { kv, lifetime: 3_600_000 }),
       channels: await openChannels<number>("channels", { kv }),
       counters: await openCounters("counters", { kv }),
       scores: await openLeaderboards("scores", { kv }),
       locks: await openLocks("locks", { kv }),
-      sessions: await openSessions<{ user: string }>("sessions", { kv }),
+      sessions: await openSessions<{ user: string }>("sessions", { kv, lifetime: 3_600_000 }),
     };
   };
   const [app, viewer] = [await open(NEW), await open(OLD)];

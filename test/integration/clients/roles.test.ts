@@ -1,11 +1,11 @@
 /** What a client with a role can and cannot do through the public API. */
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { connect, openStore, type RaftKVClient, type Store } from "../../../ts/index.ts";
-import { openCache, openChannels, openLocks, openQueue } from "../../../ts/parts/index.ts";
+import { openChannels, openLocks, openQueue } from "../../../ts/parts/index.ts";
 import { createTestCluster, type TestCluster } from "../../../ts/tools/testing/index.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { counterModule } from "../node/support/modules.ts";
-import { ROLES, SECRET } from "./members.ts";
+import { handleOf, ROLES, SECRET } from "./members.ts";
 
 const IDS = "raft-kv.transaction-ids";
 const indexes = { tenant: ["tenant"] } as const;
@@ -26,7 +26,8 @@ beforeAll(async () => {
   await orders.set("o-1", { tenant: "acme" });
   await salaries.set("ada", { tenant: "acme" });
   const seeds = cluster.nodes.map(({ address }) => address);
-  const as = (clientSecret: string) => connect({ seeds, clientSecret, localReads: true, logger: null });
+  const as = (clientSecret: string) =>
+    connect({ seeds, clientSecret, localReads: true, logger: null });
   [analyst, billing] = await Promise.all([as(ROLES.analyst.secret), as(ROLES.billing.secret[1])]);
 });
 afterAll(async () => {
@@ -64,7 +65,11 @@ it("every write of a reader is denied, and changes nothing", async () => {
     () => store.delete("o-1"),
     () => store.increment("o-2"),
     () => store.set("o-1", 0, { id: "once" }),
-    () => store.setMany([["o-1", 0], ["o-2", 0]]),
+    () =>
+      store.setMany([
+        ["o-1", 0],
+        ["o-2", 0],
+      ]),
     () => store.clear(),
     () => store.atomic().set("o-1", 0).commit(),
     () => store.atomic().set("o-1", 0).commit({ id: "once" }),
@@ -83,7 +88,7 @@ it("every write of a reader is denied, and changes nothing", async () => {
 
 it("every read of another keyspace is denied, without failing the reads beside it", async () => {
   const { kv } = analyst;
-  const hidden = kv.keyspace("salaries");
+  const hidden = handleOf(kv, "salaries");
   for (const read of [
     () => openStore({ kv, name: "salaries" }),
     () => hidden.query("ada", "get"),
@@ -101,16 +106,20 @@ it("every read of another keyspace is denied, without failing the reads beside i
   ])
     await expectDenied(read, "analyst", "read", "salaries");
   const reads = ["salaries", "orders"].map((name) => kv.query(name, "ada", "ttl"));
-  expect((await Promise.allSettled(reads)).map(({ status }) => status)).toEqual(["rejected", "fulfilled"]);
+  expect((await Promise.allSettled(reads)).map(({ status }) => status)).toEqual([
+    "rejected",
+    "fulfilled",
+  ]);
 });
 
 it("a transaction needs the right for each step, and fails alone in a batch", async () => {
   const { kv } = billing;
   const invoices = await openStore({ kv, name: "invoices" });
   const bill = (keyspace: string, command: object) =>
-    kv.atomic()
-      .command(kv.keyspace("invoices"), "total", { type: "increment", amount: 1 })
-      .command(kv.keyspace(keyspace), "o-1", command)
+    kv
+      .atomic()
+      .command(handleOf(kv, "invoices"), "total", { type: "increment", amount: 1 })
+      .command(handleOf(kv, keyspace), "o-1", command)
       .commit();
   const check = { type: "check", expected: { tenant: "acme" } };
   const allowed = [bill("orders", check), bill("orders", check)];
@@ -130,7 +139,7 @@ it("a role has its own transaction ids, and cannot read the results of others", 
   const bill = () => invoices.transaction((tx) => tx.increment("billed"), id);
   expect([await bill(), await bill(), await invoices.get("billed")]).toEqual([1, 1, 1]);
   for (const [role, { kv }] of Object.entries({ analyst, billing })) {
-    const ids = kv.keyspace(IDS);
+    const ids = handleOf(kv, IDS);
     await expectDenied(() => ids.query("payday", null), role, "read", IDS);
     await expectDenied(() => Array.fromAsync(ids.keys()), role, "read", IDS);
     await expectDenied(() => Array.fromAsync(ids.watch({ present: true })), role, "read", IDS);
@@ -138,16 +147,26 @@ it("a role has its own transaction ids, and cannot read the results of others", 
     await expectDenied(() => kv.atomic().command(ids, "next", {}).commit(), role, "write", IDS);
     await expectDenied(() => ids.command([role, "next"], {}), role, "write", IDS);
   }
-  await expectDenied(() => analyst.kv.query(IDS, ["billing", "payday"], null), "analyst", "read", IDS);
+  await expectDenied(
+    () => analyst.kv.query(IDS, ["billing", "payday"], null),
+    "analyst",
+    "read",
+    IDS,
+  );
 });
 
 it("a part's name covers all its data, and only a writer creates it", async () => {
   const missing = await expectCode(() => openQueue("mail", { kv: analyst.kv }), "ACCESS_DENIED");
-  expect(missing.message).toContain("keyspace mail does not exist, and the role analyst may not create it");
+  expect(missing.message).toContain(
+    "keyspace mail does not exist, and the role analyst may not create it",
+  );
   const { kv } = billing;
   const mail = await openQueue<string>("mail", { kv });
   await mail.add("later", { id: "reminder", delay: 3_600_000 });
-  await kv.atomic().command(...mail.addCommand("now")).commit({ id: "mail" });
+  await kv
+    .atomic()
+    .command(...mail.addCommand("now"))
+    .commit({ id: "mail" });
   const { promise, resolve } = Promise.withResolvers<string>();
   const worker = mail.work(({ data }) => resolve(data));
   expect(await promise).toBe("now");
@@ -160,6 +179,6 @@ it("a part's name covers all its data, and only a writer creates it", async () =
   expect((await seen.list("delayed")).jobs).toHaveLength(1);
   await expectDenied(() => seen.add("forged"), "analyst", "write", "mail");
   await expectDenied(() => seen.pause(), "analyst", "write", "mail");
-  for (const open of [openCache, openChannels, openLocks])
+  for (const open of [openChannels, openLocks])
     await expectDenied(() => open("other", { kv }), "billing", "read", "other");
 });

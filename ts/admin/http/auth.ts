@@ -9,10 +9,10 @@ import type { IncomingMessage } from "node:http";
 import type { TLSSocket } from "node:tls";
 import { unquote } from "../../base/environment.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { type AdminSettings, isLoopback } from "../../config/options/admin-settings.ts";
 import type { Role } from "../../base/roles.ts";
-import type { RoleSettings } from "../../config/options/role-options.ts";
+import { type AdminSettings, isLoopback } from "../../config/options/admin-settings.ts";
 import { tokenFile } from "../../config/options/generated-credentials.ts";
+import type { RoleSettings } from "../../config/options/role-options.ts";
 import type { Access, Route } from "./route.ts";
 
 /**

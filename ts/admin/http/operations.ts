@@ -2,8 +2,9 @@
  * Exposes `RaftFleet.admin` as `POST /v1/NAME`, with named arguments in a JSON object. Read-only
  * operations also accept `GET /v1/NAME?argument=value`.
  */
-import type { Right } from "../../base/roles.ts";
+
 import { COMMAND_ID_LENGTH_MAX } from "../../base/limits.ts";
+import type { Right } from "../../base/roles.ts";
 import { nearestName } from "../../base/suggestions.ts";
 import { describeInput } from "../../base/validation.ts";
 import type { AdminFunctions } from "../admin.ts";

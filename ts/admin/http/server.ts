@@ -1,14 +1,15 @@
 /** The admin HTTP server. */
-import { beyondRoles, checkRight, isAccessDenied, type Role } from "../../base/roles.ts";
-import { checkKeyspaceName } from "../../config/options/checks.ts";
-import type { RoleSettings } from "../../config/options/role-options.ts";
+
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { overloaded } from "../../base/flow/budget.ts";
+import { beyondRoles, checkRight, isAccessDenied, type Role } from "../../base/roles.ts";
 import type { AdminSettings } from "../../config/options/admin-settings.ts";
+import { checkKeyspaceName } from "../../config/options/checks.ts";
 import { saveAdminToken } from "../../config/options/generated-credentials.ts";
+import type { RoleSettings } from "../../config/options/role-options.ts";
 import { decodeText, invalidInput, parseJson, parseRequestUrl } from "../input.ts";
 import type { Json } from "../types.ts";
 import { checkAccess, checkContentType } from "./auth.ts";
@@ -66,7 +67,11 @@ export class AdminServer {
   private streams = 0;
   private deleteToken: (() => void) | undefined;
 
-  private constructor(settings: AdminSettings, routes: readonly Route[], roles: readonly RoleSettings[]) {
+  private constructor(
+    settings: AdminSettings,
+    routes: readonly Route[],
+    roles: readonly RoleSettings[],
+  ) {
     this.settings = settings;
     this.roles = roles;
     this.routes = new Map(routes.map((route) => [`${route.method} ${route.path}`, route]));
@@ -93,7 +98,11 @@ export class AdminServer {
   }
 
   /** Starts to listen. @throws `ADDRESS_IN_USE`, `INVALID_OPTION` */
-  static async listen(settings: AdminSettings, routes: readonly Route[], roles: readonly RoleSettings[] = []): Promise<AdminServer> {
+  static async listen(
+    settings: AdminSettings,
+    routes: readonly Route[],
+    roles: readonly RoleSettings[] = [],
+  ): Promise<AdminServer> {
     let opened: AdminServer;
     try {
       opened = new AdminServer(settings, routes, roles);
@@ -187,7 +196,8 @@ export class AdminServer {
     role: Role | undefined,
   ): Promise<void> {
     // The bodies of some other routes are large, and must not be read for a role.
-    if (role !== undefined && route.right === undefined) throw beyondRoles(role, `use ${route.path}`);
+    if (role !== undefined && route.right === undefined)
+      throw beyondRoles(role, `use ${route.path}`);
     // Probes are exempt from the limit, so that a busy node does not appear dead.
     const isProbe = route.access === "anybody";
     if (this.activeRequests >= ADMIN_REQUESTS_AT_ONCE_MAX && !isProbe) {

@@ -59,7 +59,10 @@ export class ClientRegistry {
   private readonly sequences = new Map<number, number>();
 
   constructor(calls: Pick<NodeRpc, "handle" | "onClientGone">) {
-    calls.handle(REPORT_CALL, (report, { node }) => this.take(node, report), { fromClients: true, fromRoles: true });
+    calls.handle(REPORT_CALL, (report, { node }) => this.take(node, report), {
+      fromClients: true,
+      fromRoles: true,
+    });
     calls.onClientGone((client) => this.connected.delete(client));
   }
 

@@ -1,5 +1,5 @@
 /** Outgoing read RPCs: wire format, batching and backpressure. */
-import type { Caller, HandlerOptions } from "../rpc/node-rpc.ts";
+
 import { Rows } from "../../base/codec/encoder.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
@@ -16,6 +16,7 @@ import { estimateResultBytes, type Result } from "../../replica/machine/machine.
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import { type CallSettings, type CallTarget, totalTimeoutMs } from "../call.ts";
 import { DrainRate, QueueDelayLimit } from "../load-shedding.ts";
+import type { Caller, HandlerOptions } from "../rpc/node-rpc.ts";
 
 /** Reads per RPC. */
 export const READS_PER_CALL_MAX = 256;

@@ -69,7 +69,9 @@ export function answerReads(
     throw new RaftKVError("INVALID_ARGUMENT", "a client may only read the data of native shards");
   }
   const budget = { left: ANSWER_BYTES };
-  const answers = reads.map((read) => (role && denialOf(host, read, role)) ?? answerRead(host, read, budget));
+  const answers = reads.map(
+    (read) => (role && denialOf(host, read, role)) ?? answerRead(host, read, budget),
+  );
   if (answers.every(Array.isArray)) return new Rows(answers);
   const isHurried = mayHurry === true;
   return (isHurried ? deferStragglers(answers, budget) : Promise.all(answers)).then(

@@ -122,7 +122,8 @@ export class Reads {
     const queue = new ReadQueue();
     calls.handle(
       READ_CALL,
-      (message, { node, role }) => queue.take(node, message, () => answerReads(host, message, node, role)),
+      (message, { node, role }) =>
+        queue.take(node, message, () => answerReads(host, message, node, role)),
       { fromClients: true, fromRoles: true },
     );
   }

@@ -3,9 +3,9 @@ import { type ErrorCode, RaftKVError } from "../../base/errors.ts";
 import { type CallClock, ENDED, within } from "../../base/flow/deadline.ts";
 import { LEADER_HINTS_MAX } from "../../base/limits.ts";
 import { deniedError } from "../../base/roles.ts";
-import { isReadDenied } from "../../shard/protocol/refusals.ts";
 import type { Host } from "../../replica/host/host.ts";
 import type { Result } from "../../replica/machine/machine.ts";
+import { isReadDenied } from "../../shard/protocol/refusals.ts";
 import { type CallSettings, type CallTarget, callError, overloadError } from "../call.ts";
 import {
   READ_KIND,

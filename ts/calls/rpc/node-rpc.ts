@@ -224,7 +224,8 @@ export class NodeRpc {
     }
     const { node, incarnation, isMember } = call;
     const role = call.role === undefined ? undefined : this.roles[call.role];
-    if (call.role !== undefined && role === undefined) throw invalidRequest("this node serves no roles");
+    if (call.role !== undefined && role === undefined)
+      throw invalidRequest("this node serves no roles");
     if (role !== undefined && !handling.fromRoles)
       throw beyondRoles(role, `make calls of type ${message.type}`);
     const isAllowed = isClientNode(node) ? handling.fromClients : isMember || handling.fromAnyone;

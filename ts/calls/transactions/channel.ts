@@ -59,7 +59,10 @@ export class TransactionChannel {
     this.calls = calls;
     this.serve = serve;
     this.onUnresponsive = onUnresponsive;
-    calls.handle(CALL, (message, caller) => this.receive(message, caller), { fromClients: true, fromRoles: true });
+    calls.handle(CALL, (message, caller) => this.receive(message, caller), {
+      fromClients: true,
+      fromRoles: true,
+    });
   }
 
   /** Sends a request of about `bytes` to a node. Never rejects. */

@@ -75,7 +75,8 @@ function needsOfKeys(role: Role, keys: readonly KeyPlan[], shard: CheckedShard):
   const { keyspace } = shard;
   const isOwnId = ([key]: KeyPlan) => isRecordOf(role.name, key);
   // A role that writes nothing needs no ids, and must not fill their budget.
-  if (keyspace === TRANSACTION_IDS_KEYSPACE && role.write.size > 0 && keys.every(isOwnId)) return [];
+  if (keyspace === TRANSACTION_IDS_KEYSPACE && role.write.size > 0 && keys.every(isOwnId))
+    return [];
   if (may(role, "write", keyspace)) return [];
   const writes = keys.some(([, operations]) => operations.some((it) => isWrite(it, shard)));
   return [[writes ? "write" : "read", keyspace]];

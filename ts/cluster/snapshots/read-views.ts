@@ -98,7 +98,11 @@ export class ReadViews {
     this.lastScanId = incarnation * IDS_PER_INCARNATION;
     const { calls, spool } = context;
     const open = { fromClients: true, fromRoles: true };
-    calls.handle(SNAPSHOT_CALL.read, ({ reads }, { node, role }) => this.read(node, reads, role), open);
+    calls.handle(
+      SNAPSHOT_CALL.read,
+      ({ reads }, { node, role }) => this.read(node, reads, role),
+      open,
+    );
     calls.handle(SNAPSHOT_CALL.renew, ({ cut }, { node }) => this.renew(node, `${cut}`), open);
     calls.handle(SNAPSHOT_CALL.release, ({ cut }, { node }) => this.release(node, `${cut}`), open);
     calls.handle(SCAN_CALL.next, async ({ reading, pieces }): Promise<NextReply> => {

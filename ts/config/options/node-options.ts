@@ -25,7 +25,12 @@ import {
 } from "./backup-options.ts";
 import { LOG_LEVELS, type Logger, type LogLevel } from "./logger.ts";
 import { defaultMemory, parseMemory } from "./memory.ts";
-import { checkRoleSecrets, type RoleOptions, type RoleSettings, resolveRoles } from "./role-options.ts";
+import {
+  checkRoleSecrets,
+  type RoleOptions,
+  type RoleSettings,
+  resolveRoles,
+} from "./role-options.ts";
 import { resolveTls, type TlsOptions, type TlsSettings } from "./tls.ts";
 
 /**

@@ -60,7 +60,9 @@ export class NodeTransactionHost implements TransactionHost {
   }
 
   findId(id: string, signal: AbortSignal | undefined): Promise<TransactionRecord | undefined> {
-    const record = this.keyspace(TRANSACTION_IDS_KEYSPACE).query(this.keyOfId(id), null, { signal });
+    const record = this.keyspace(TRANSACTION_IDS_KEYSPACE).query(this.keyOfId(id), null, {
+      signal,
+    });
     return record as Promise<TransactionRecord | undefined>;
   }
 

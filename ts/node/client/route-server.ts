@@ -214,7 +214,10 @@ function directoryForClients(directory: DirectoryState): DirectoryState {
   const keyspaces = Array.from(directory.keyspaces, ([name, entry]) => {
     const shards = entry.shards.map((shard) => ({ ...shard, statistics: null, lock: null }));
     const { hold } = entry.settings;
-    const settings = { ...entry.settings, ...(hold && { hold: { by: hold.by, since: hold.since } }) };
+    const settings = {
+      ...entry.settings,
+      ...(hold && { hold: { by: hold.by, since: hold.since } }),
+    };
     return [name, { ...entry, settings, shards }] as const;
   });
   return { ...directory, keyspaces: new Map(keyspaces), workflows: new Map() };

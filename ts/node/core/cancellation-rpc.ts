@@ -2,11 +2,11 @@
 
 import { RaftKVError } from "../../base/errors.ts";
 import { may } from "../../base/roles.ts";
-import { isShard } from "../../shard/protocol/hosted-shard.ts";
 import { type ClientContext, DEFAULT_CALL_MS } from "../../calls/call.ts";
 import type { Caller, NodeRpc, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import type { Host } from "../../replica/host/host.ts";
 import type { SessionId } from "../../replica/machine/native-machine.ts";
+import { isShard } from "../../shard/protocol/hosted-shard.ts";
 
 /** The RPC name. */
 const WITHDRAW_CALL = "withdraw";
@@ -54,7 +54,8 @@ function handleCancellation(
   if (!replica?.leading || replica.native === null) return null;
   // The engine has refused such a caller's commands.
   const { machine } = replica;
-  if (sender.role && !(isShard(machine) && may(sender.role, "write", machine.keyspace))) return null;
+  if (sender.role && !(isShard(machine) && may(sender.role, "write", machine.keyspace)))
+    return null;
   replica.native.withdraw(sender, requests);
   return replica.native.applied;
 }

@@ -61,7 +61,10 @@ export class ClusterFeatures {
       else if (level > PREVIOUS_RELEASE.level) await this.require(level);
       return level;
     };
-    core.calls.handle(ENABLE_CALL, ({ level }) => enableForClient(level), { fromClients: true, fromRoles: true });
+    core.calls.handle(ENABLE_CALL, ({ level }) => enableForClient(level), {
+      fromClients: true,
+      fromRoles: true,
+    });
   }
 
   /** Whether this node knows that the cluster relies on a level. It may lag behind other nodes. */

@@ -12,8 +12,8 @@ import type { CallReporter } from "../../admin/traffic/reporter.ts";
 import { encodeValue } from "../../base/codec/value.ts";
 import { messageOf, RaftKVError } from "../../base/errors.ts";
 import { isClientNode } from "../../base/limits.ts";
-import { denialText, deniedError } from "../../base/roles.ts";
 import { redactedMessage, shareable } from "../../base/redaction.ts";
+import { denialText, deniedError } from "../../base/roles.ts";
 import {
   afterEffect,
   type CallSettings,
@@ -751,7 +751,7 @@ function targetOf(node: Core, route: number): CallTarget {
 function writeDenial(node: Core, route: number): RaftKVError {
   const shard = () => node.fleet.groups.byId((route & ~ROUTE_GROUP) >>> 0)?.settings.keyspace;
   const keyspace = (route & ROUTE_GROUP) === 0 ? targetOf(node, route).keyspace : shard();
-  return deniedError(denialText(node.role ?? "unknown", "write", keyspace ?? "unknown"));
+  return deniedError(denialText(node.role ?? "unknown", "write", `${keyspace ?? "unknown"}`));
 }
 
 /** The reason that a route is unavailable, if known. */

@@ -26,7 +26,11 @@ export function nodeDetails({ settings, engine, client, nodeLog, groups }: DumpS
       seeds: [...settings.seeds],
       secret: secret !== undefined,
       clientSecret: clientSecret !== undefined,
-      roles: (roles ?? []).map(({ name, read, write }) => ({ name, read: [...read], write: [...write] })),
+      roles: (roles ?? []).map(({ name, read, write }) => ({
+        name,
+        read: [...read],
+        write: [...write],
+      })),
       tls: tls !== undefined,
       logger: logger === undefined ? "console" : logger !== null,
       admin: admin === undefined ? null : { host: admin.host, port: admin.port },

@@ -10,22 +10,22 @@ import {
 import { isClientNode } from "../../base/limits.ts";
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
 import { checkRight, may, type Role } from "../../base/roles.ts";
-import { callError } from "../../calls/call.ts";
-import { TRANSACTION_IDS_KEYSPACE, transactionIdsModule } from "../../calls/transactions/ids.ts";
-import { readOpening } from "../../config/options/keyspace-options.ts";
-import { BRIEF_LOOKUP, routesLookup } from "./name-lookups.ts";
 import { describeInput, isRecord } from "../../base/validation.ts";
+import { callError } from "../../calls/call.ts";
 import type { Caller, HandlerOptions, RpcMessage } from "../../calls/rpc/node-rpc.ts";
 import { scheduleModule } from "../../calls/schedules/module.ts";
+import { TRANSACTION_IDS_KEYSPACE, transactionIdsModule } from "../../calls/transactions/ids.ts";
 import type { BuiltInId, KeyspaceEntry, KeyspaceLabels } from "../../cluster/directory/state.ts";
 import { hasModule } from "../../cluster/placement/state.ts";
 import { checkKeyspaceName, checkPolicy } from "../../config/options/checks.ts";
+import { readOpening } from "../../config/options/keyspace-options.ts";
 import { checkRaftOptions, declaredIndexes } from "../../config/options/raft-options.ts";
 import type { Core } from "../core/core.ts";
 import { awaitedModules } from "../readiness.ts";
 import { builtInIdOf } from "./built-in-modules.ts";
 import { findIndex } from "./declared-indexes.ts";
 import { keyspaceModule, type LocalKeyspaces } from "./local-keyspaces.ts";
+import { BRIEF_LOOKUP, routesLookup } from "./name-lookups.ts";
 import {
   type AddIndexesRequest,
   type EndIndexStageRequest,
@@ -95,7 +95,11 @@ export class OpenHandler {
   /** Starts answering requests. */
   listen(): void {
     const { calls } = this.core;
-    calls.handle("openKeyspace", (message, caller) => this.openAs(caller, parseRequest(message)), OPEN);
+    calls.handle(
+      "openKeyspace",
+      (message, caller) => this.openAs(caller, parseRequest(message)),
+      OPEN,
+    );
     calls.handle("addIndexes", (message, { role }) => this.addIndexes(message, role), OPEN);
     calls.handle("endIndexStage", (message, { role }) => this.endIndexStage(message, role), OPEN);
   }
@@ -134,7 +138,8 @@ export class OpenHandler {
 
   private openAs({ node, role }: Caller, request: OpenRequest): Promise<OpenReply> {
     const { name, mode } = request;
-    if (role === undefined || may(role, "write", name)) return this.open(request, isClientNode(node));
+    if (role === undefined || may(role, "write", name))
+      return this.open(request, isClientNode(node));
     if (name === TRANSACTION_IDS_KEYSPACE) {
       // All callers share it, so a role decides neither its module nor its options.
       const policy = checkPolicy(readOpening().policy);

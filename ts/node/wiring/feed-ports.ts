@@ -1,6 +1,5 @@
 /** Connects watches to a node's replicas and to remote leaders. */
 
-import { isAccessDenied } from "../../base/roles.ts";
 import { type Key, writeKey } from "../../base/codec/key.ts";
 import { decodeValue, encodeValue } from "../../base/codec/value.ts";
 import { Writer } from "../../base/codec/writer.ts";
@@ -8,6 +7,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { DISK_WAIT_MS, FEED_WAIT_MS, HASH_END } from "../../base/limits.ts";
+import { isAccessDenied } from "../../base/roles.ts";
 import { type CallSettings, CONVERTING_GROUP, callError, OWN_CALL } from "../../calls/call.ts";
 import type { CallOrder } from "../../calls/transactions/call-order.ts";
 import type { EntryNotification } from "../../calls/watch/entry-notification.ts";

@@ -169,7 +169,9 @@ class OpenEngine extends KeyCalls {
   listen(options: ListenOptions): Promise<string> {
     const { listen, advertise = null, tls } = options;
     const roles = (options.roles ?? []).map((it) => ({ read: [...it.read], write: [...it.write] }));
-    return callNativeAsync(() => this.native.listen({ listen, advertise, tls: nativeTls(tls), roles }));
+    return callNativeAsync(() =>
+      this.native.listen({ listen, advertise, tls: nativeTls(tls), roles }),
+    );
   }
 
   startDialing({ tls }: Pick<ListenOptions, "tls">): Promise<void> {

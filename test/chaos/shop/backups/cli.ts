@@ -22,7 +22,13 @@ export class CliFailed extends Error {
 
 /** @param nodeEnv - The node's network and secret, if it has them. @throws `CliFailed` */
 export async function runCli(address: string, args: string[], nodeEnv?: ChaosNode["nodeEnv"]) {
-  const [command, ...rest] = [...(nodeEnv?.wrapper ?? []), process.execPath, CLI, ...args, "--json"];
+  const [command, ...rest] = [
+    ...(nodeEnv?.wrapper ?? []),
+    process.execPath,
+    CLI,
+    ...args,
+    "--json",
+  ];
   const { RAFT_KV_SECRET = "" } = nodeEnv?.environment ?? {};
   const environment = { RAFT_KV_SECRET, RAFT_KV_CONNECT: address, RAFT_KV_ADMIN_TOKEN: TOKEN };
   const { code, errors } = await startCommand(command as string, rest, environment).ended;

@@ -2,7 +2,10 @@
 import { inspect } from "node:util";
 import { expect, it } from "vitest";
 import { may } from "../../../../ts/base/roles.ts";
-import { type NodeOptions, resolveNodeOptions } from "../../../../ts/config/options/node-options.ts";
+import {
+  type NodeOptions,
+  resolveNodeOptions,
+} from "../../../../ts/config/options/node-options.ts";
 
 const secret = "the-secret-of-the-role";
 const MEMBER = { listen: "127.0.0.1:0", secret: "the-secret-of-the-members" };
@@ -14,7 +17,10 @@ it("write includes read, * means every keyspace, and the secrets cannot be read 
   const rights = settings.roles?.map((role) =>
     ["orders", "orders2"].flatMap((name) => [may(role, "read", name), may(role, "write", name)]),
   );
-  expect(rights).toEqual([[true, true, false, false], [true, false, true, false]]);
+  expect(rights).toEqual([
+    [true, true, false, false],
+    [true, false, true, false],
+  ]);
   expect(inspect(settings, true, 9) + JSON.stringify(settings)).not.toContain(secret);
 });
 
@@ -25,7 +31,12 @@ it("the variables define roles, unless the option is given", () => {
     RAFT_KV_ROLE_READ_ONLY_WRITE: "",
   };
   expect(resolveNodeOptions(MEMBER, environment).roles).toMatchObject([
-    { name: "read_only", secret: { count: 2 }, read: new Set(["orders", "revenue"]), write: new Set() },
+    {
+      name: "read_only",
+      secret: { count: 2 },
+      read: new Set(["orders", "revenue"]),
+      write: new Set(),
+    },
   ]);
   expect(resolveNodeOptions({ ...MEMBER, roles: {} }, environment).roles).toBeUndefined();
 });
@@ -53,9 +64,12 @@ it.each<[object, string, Record<string, string>?]>([
   [{}, "list them in RAFT_KV_ROLE_A_READ", { RAFT_KV_ROLE_A_SECRET: secret }],
   [{}, "RAFT_KV_ROLE_A_READS is not a variable", { RAFT_KV_ROLE_A_READS: "orders" }],
   [{}, "RAFT_KV_ROLES is not a variable", { RAFT_KV_ROLES: secret }],
-])("mistake %# is refused with its cause, and without the secret", (options, cause, environment = {}) => {
-  const resolve = () => resolveNodeOptions({ ...MEMBER, ...options } as NodeOptions, environment);
-  expect(resolve).toThrow(expect.objectContaining({ code: "INVALID_OPTION" }));
-  expect(resolve).toThrow(cause);
-  expect(resolve).not.toThrow(secret);
-});
+])(
+  "mistake %# is refused with its cause, and without the secret",
+  (options, cause, environment = {}) => {
+    const resolve = () => resolveNodeOptions({ ...MEMBER, ...options } as NodeOptions, environment);
+    expect(resolve).toThrow(expect.objectContaining({ code: "INVALID_OPTION" }));
+    expect(resolve).toThrow(cause);
+    expect(resolve).not.toThrow(secret);
+  },
+);
