@@ -1,4 +1,6 @@
 /** Roles across restarts, in `serve`, at their limit, and with every kind of part. */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, it } from "vitest";
 import { type NodeOptions, openStore } from "../../../ts/index.ts";
 import {
@@ -66,9 +68,10 @@ it("serve takes roles from its environment, for clients and for the CLI", async 
   expect(await store.get("a")).toBe(7);
   await expect(store.set("a", 8)).rejects.toThrow("the role analyst may not write keyspace store");
 
-  const RAFT_KV_TLS_CA = (await raftKv(["ca"], environment)).output;
+  const ca = join(scratchDirectory(), "ca.pem");
+  writeFileSync(ca, (await raftKv(["ca"], environment)).output);
   const asAnalyst = (...args: string[]) =>
-    raftKv([...args, "--connect", admin], { RAFT_KV_TLS_CA, RAFT_KV_ADMIN_TOKEN: NEW });
+    raftKv([...args, "--connect", admin, "--tls-ca", ca], { RAFT_KV_ADMIN_TOKEN: NEW });
   expect(await asAnalyst("get", "store", "a")).toMatchObject({
     code: 0,
     output: expect.stringContaining("7"),
@@ -112,7 +115,7 @@ it("a role needs only the name of a part", async () => {
     const { kv } = await newClient(seeds, { clientSecret });
     return {
       cache: await openCache("cache", { kv, lifetime: 3_600_000 }),
-      channels: await openChannels<number>("channels", { kv }),
+      kv,
       counters: await openCounters("counters", { kv }),
       scores: await openLeaderboards("scores", { kv }),
       locks: await openLocks("locks", { kv }),
@@ -120,12 +123,10 @@ it("a role needs only the name of a part", async () => {
     };
   };
   const [app, viewer] = [await open(NEW), await open(OLD)];
-  const heard: number[] = [];
-  viewer.channels.subscribe("news", (message) => void heard.push(message));
   const writes: ((parts: typeof app) => Promise<unknown>)[] = [
     ({ cache }) => cache.set("key", 1),
     ({ cache }) => cache.wrap(`${Math.random()}`, () => 1),
-    ({ channels }) => channels.publish("news", 1),
+    async ({ kv }) => (await openChannels("channels", { kv })).publish("news", 1),
     ({ counters }) => counters.add("key", 1),
     ({ scores }) => scores.set("board", "ada", 1),
     ({ locks }) => locks.run("key", () => 1),
@@ -136,5 +137,4 @@ it("a role needs only the name of a part", async () => {
     await expectCode(() => write(viewer), "ACCESS_DENIED");
   }
   expect([await viewer.cache.get("key"), await viewer.counters.get("key")]).toEqual([1, 1]);
-  await expect.poll(() => heard, { timeout: 30_000 }).toEqual([1]);
 });

@@ -35,6 +35,7 @@ export interface KeyRange {
 
 /** Error codes after which no further call can succeed. */
 export const TERMINAL_CODES: ReadonlySet<string> = new Set([
+  "ACCESS_DENIED",
   "CLOSED",
   "NOT_ACTIVE",
   "NO_SUCH_KEYSPACE",

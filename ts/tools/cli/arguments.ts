@@ -1,4 +1,5 @@
 /** Parses command-line arguments and connection settings. */
+import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
 import { parseArgs } from "node:util";
@@ -134,6 +135,9 @@ function tokenOf(file: ParsedArguments["options"][string], environment: NodeJS.P
   throw new UsageError(`${source} does not contain a valid token: expected a single line of ASCII`);
 }
 
+/** The name in the certificates that nodes derive from their secret. */
+const DERIVED_SERVER_NAME = "node.raft-kv.internal";
+
 function tlsOf(options: ParsedArguments["options"], environment: NodeJS.ProcessEnv) {
   const part = (name: "ca" | "cert" | "key") => {
     const variable = `RAFT_KV_ADMIN_TLS_${name.toUpperCase()}`;
@@ -155,7 +159,16 @@ function tlsOf(options: ParsedArguments["options"], environment: NodeJS.ProcessE
       `--tls-cert and --tls-key are not a matching certificate and key (${message})`,
     );
   }
-  return tls;
+  return isDerivedAuthority(tls) ? { ...tls, servername: DERIVED_SERVER_NAME } : tls;
+}
+
+/** Whether the CA is one that `raft-kv ca` prints. A token's holder has no secret to derive it. */
+function isDerivedAuthority({ ca }: { readonly ca?: string | Buffer }): boolean {
+  try {
+    return new X509Certificate(ca ?? "").subject.startsWith("CN=raft-kv secret ");
+  } catch {
+    return false;
+  }
 }
 
 /** Derives certificates from the cluster secret, unless TLS is configured explicitly. */
