@@ -178,10 +178,9 @@ it("a part's name covers all its data, and only a writer creates it", async () =
   expect(await seen.counts()).toMatchObject({ delayed: 1 });
   expect((await seen.list("delayed")).jobs).toHaveLength(1);
   await expectDenied(() => seen.add("forged"), "analyst", "write", "mail");
-  const errors: unknown[] = [];
-  const denied = seen.work(() => {}).on("error", (error) => errors.push(error));
-  await denied.done;
-  expect(errors).toMatchObject([{ code: "ACCESS_DENIED" }]);
+  const idle = seen.work(() => {});
+  await expectDenied(() => new Promise((_, reject) => idle.on("error", reject)), "analyst", "write", "mail");
+  await idle.close();
   await expectDenied(() => seen.pause(), "analyst", "write", "mail");
   for (const open of [openChannels, openLocks])
     await expectDenied(() => open("other", { kv }), "billing", "read", "other");

@@ -46,12 +46,7 @@ const RETRY_MS = 500;
 /** The longest polling interval, because another process may change the timing. */
 const WAIT_MS_MAX = 60_000;
 /** Error codes after which no further command can succeed. */
-const TERMINAL_CODES: ReadonlySet<string> = new Set([
-  "ACCESS_DENIED",
-  "CLOSED",
-  "NOT_ACTIVE",
-  "NO_SUCH_KEYSPACE",
-]);
+const TERMINAL_CODES: ReadonlySet<string> = new Set(["CLOSED", "NOT_ACTIVE", "NO_SUCH_KEYSPACE"]);
 
 /** Competes for a schedule's runs, executes those it wins, and renews their leases. */
 export class Runner {
