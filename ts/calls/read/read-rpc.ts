@@ -1,5 +1,6 @@
 /** Outgoing read RPCs: wire format, batching and backpressure. */
 
+import type { Role } from "../../base/roles.ts";
 import { Rows } from "../../base/codec/encoder.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
@@ -16,7 +17,6 @@ import { estimateResultBytes, type Result } from "../../replica/machine/machine.
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import { type CallSettings, type CallTarget, totalTimeoutMs } from "../call.ts";
 import { DrainRate, QueueDelayLimit } from "../load-shedding.ts";
-import type { Caller, HandlerOptions } from "../rpc/node-rpc.ts";
 
 /** Reads per RPC. */
 export const READS_PER_CALL_MAX = 256;
@@ -70,8 +70,8 @@ export interface NodeCalls {
   call(node: number, message: { readonly type: string }, timeoutMs: number): Promise<unknown>;
   handle(
     type: string,
-    handler: (message: { readonly type: string }, caller: Pick<Caller, "node" | "role">) => unknown,
-    options?: HandlerOptions,
+    handler: (message: { readonly type: string }, caller: { readonly node: number; readonly role?: Role | undefined }) => unknown,
+    options?: { readonly fromClients?: boolean; readonly fromRoles?: boolean },
   ): void;
 }
 
