@@ -85,7 +85,7 @@ export type {
 export type { Logger, LogLevel } from "../config/options/logger.ts";
 export type { NodeOptions, NodeSettings } from "../config/options/node-options.ts";
 export type { GroupConfig, GroupOptions, RaftOptions } from "../config/options/raft-options.ts";
-export type { RoleOptions } from "../config/options/role-options.ts";
+export type { RoleOptions, RoleSettings } from "../config/options/role-options.ts";
 export type { TlsOptions, TlsSettings } from "../config/options/tls.ts";
 export type { WaitOptions } from "../config/options/wait-options.ts";
 export type { WatchOptions } from "../config/options/watch-options.ts";

@@ -223,7 +223,7 @@ it("every RPC is closed to a role, or checks its rights", async () => {
   expect(await member.kv.query("orders", "key", "get")).toBe(VALUE);
 });
 
-it("the engine's methods for clients are those that are checked here and in its tests", () => {
+it("the engine has no method for clients whose check has not been reviewed", () => {
   const source = readFileSync("crates/engine/src/incoming/handler.rs", "utf8");
   const methods = /const CLIENT_METHODS[^=]*= \[([^\]]*)\]/.exec(source)?.[1]?.match(/(?<=::)\w+/g);
   expect(methods).toEqual([

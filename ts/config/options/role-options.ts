@@ -2,7 +2,7 @@
 
 import { type Environment, readVariable, unquote } from "../../base/environment.ts";
 import { messageOf } from "../../base/errors.ts";
-import { EVERY_KEYSPACE, type Role } from "../../base/roles.ts";
+import { EVERY_KEYSPACE } from "../../base/roles.ts";
 import {
   checkNames,
   describeInput,
@@ -29,8 +29,12 @@ export interface RoleOptions {
 }
 
 /** A validated role. */
-export interface RoleSettings extends Role {
+export interface RoleSettings {
+  readonly name: string;
   readonly secret: Secrets;
+  /** Includes the keyspaces of `write`. */
+  readonly read: ReadonlySet<string>;
+  readonly write: ReadonlySet<string>;
 }
 
 /** The node's other credentials. */
