@@ -1,6 +1,5 @@
 /** Outgoing read RPCs: wire format, batching and backpressure. */
 
-import type { Role } from "../../base/roles.ts";
 import { Rows } from "../../base/codec/encoder.ts";
 import { RaftKVError } from "../../base/errors.ts";
 import { Batcher } from "../../base/flow/batcher.ts";
@@ -13,6 +12,7 @@ import {
   READS_RELEASED_PER_TURN,
   TIME_LIMIT_CHECK_MS,
 } from "../../base/limits.ts";
+import type { Role } from "../../base/roles.ts";
 import { estimateResultBytes, type Result } from "../../replica/machine/machine.ts";
 import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
 import { type CallSettings, type CallTarget, totalTimeoutMs } from "../call.ts";
@@ -70,7 +70,10 @@ export interface NodeCalls {
   call(node: number, message: { readonly type: string }, timeoutMs: number): Promise<unknown>;
   handle(
     type: string,
-    handler: (message: { readonly type: string }, caller: { readonly node: number; readonly role?: Role | undefined }) => unknown,
+    handler: (
+      message: { readonly type: string },
+      caller: { readonly node: number; readonly role?: Role | undefined },
+    ) => unknown,
     options?: { readonly fromClients?: boolean; readonly fromRoles?: boolean },
   ): void;
 }

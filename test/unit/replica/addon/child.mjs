@@ -71,7 +71,12 @@ const MODES = {
   /** Terminates clients in worker threads, and reports resource counts. */
   async terminate() {
     const engine = await open();
-    const address = await engine.listen({ listen: "127.0.0.1:0", advertise: null, tls: null, roles: [] });
+    const address = await engine.listen({
+      listen: "127.0.0.1:0",
+      advertise: null,
+      tls: null,
+      roles: [],
+    });
     const workerData = { options: OPTIONS, member: engine.identity().node, address };
     const measured = [];
     for (let round = 1; round <= 20; round++) {
