@@ -3,6 +3,8 @@ import { afterEach } from "vitest";
 import {
   type ClientOptions,
   connect,
+  type Key,
+  type Keyspace,
   type NodeOptions,
   type RaftKVClient,
   type RaftKVNode,
@@ -13,6 +15,15 @@ import { QUICK, scratchDirectory } from "../node/support/nodes.ts";
 
 export const SECRET = "the-secret-of-the-members";
 export const CLIENT_SECRET = "the-secret-of-the-clients";
+/** Billing is in the middle of a rotation. */
+export const ROLES = {
+  analyst: { secret: "the-secret-of-the-analyst", read: ["orders", "counts", "mail"] },
+  billing: {
+    secret: ["the-new-secret-of-billing", "the-old-secret-of-billing"],
+    read: ["orders", "counts"],
+    write: ["invoices", "mail"],
+  },
+} as const;
 export const ONE_SHARD = { maxShards: 1 };
 
 const clients: RaftKVClient[] = [];
@@ -33,6 +44,12 @@ export async function newClient(
 export async function openCounts({ kv }: Pick<RaftKVNode, "kv">) {
   await kv.init();
   return kv.openKeyspace("counts", counterModule, null, ONE_SHARD);
+}
+
+/** A keyspace's handle, without opening it. */
+export function handleOf(kv: RaftKVNode["kv"], name: string) {
+  type Handle = Keyspace<Key, unknown, unknown, unknown, unknown>;
+  return (kv as unknown as { keyspace(name: string): Handle }).keyspace(name);
 }
 
 /** Starts durable members that serve the keyspace "counts". */

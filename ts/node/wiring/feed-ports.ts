@@ -7,6 +7,7 @@ import { RaftKVError } from "../../base/errors.ts";
 import { ENDED, pause, within } from "../../base/flow/deadline.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { DISK_WAIT_MS, FEED_WAIT_MS, HASH_END } from "../../base/limits.ts";
+import { isAccessDenied } from "../../base/roles.ts";
 import { type CallSettings, CONVERTING_GROUP, callError, OWN_CALL } from "../../calls/call.ts";
 import type { CallOrder } from "../../calls/transactions/call-order.ts";
 import type { EntryNotification } from "../../calls/watch/entry-notification.ts";
@@ -244,7 +245,7 @@ class NodeFeeds {
     const result = await (waits
       ? reads.read(group, request, READ_CALL, {}, checkExists)
       : once()
-    ).catch(() => null);
+    ).catch((error: unknown) => (isAccessDenied(error) ? Promise.reject(error) : null));
     const mismatch = this.core.feed?.mismatch;
     if (mismatch !== undefined) throw mismatch;
     if (!(result instanceof EncodedResult)) return undefined;
