@@ -87,6 +87,8 @@ const OPTIONS = {
   nodePurgeFailureTimeWindow: 10_000,
   nodeProbationPeriod: 0,
 };
+/** Snapshots are rewritten and the log's files replaced during the faults. */
+const SHOP_OPTIONS = { eraseWithin: 10_000 };
 /** How long a fault lasts, in milliseconds. */
 const LASTS = { least: 300, most: 3_000 };
 /** How long recovery may take after a fault is healed. */
@@ -163,7 +165,8 @@ class Run implements ChaosCluster {
     const seeds = nodeEnvs.slice(0, settings.nodes).map(({ address }) => address);
     this.nodes = nodeEnvs.slice(0, -1).map((nodeEnv, at) => {
       const zone = at < settings.nodes ? ("abc"[at % 3] as string) : "callers";
-      const own = settings.shop && EARLIER === undefined && archiveOptions(testbed.directory);
+      const isCurrentShop = settings.shop && EARLIER === undefined;
+      const own = isCurrentShop && { ...archiveOptions(testbed.directory), ...SHOP_OPTIONS };
       if (points === undefined)
         return new ChaosNode(at, zone, nodeEnv, { seeds, ...OPTIONS, ...own });
       const environment = { ...nodeEnv.environment, ...points.environment };

@@ -131,6 +131,8 @@ export interface AdminPorts {
   isBound(keyspace: string): boolean;
   /** Registers a keyspace if necessary, and waits until it is serving. @throws `NO_LEADER` */
   register(keyspace: KeyspaceDescription): Promise<void>;
+  /** Removes a keyspace and its data, as `deregisterKeyspace` does. */
+  deregister(keyspace: string): Promise<void>;
   /** Adds a consensus group with its saved settings. @throws `ALREADY_ADDED` */
   addGroup(name: string, saved: KeyspaceDescription): Promise<void>;
   /** Adds the indexes that a keyspace lacks, without waiting for their builds. */

@@ -270,3 +270,6 @@ export const ORDERED_KEY_BYTES_MAX: number = 10 * KEY_BYTES_MAX;
 
 /** Without a renewal, the signal of a lease aborts after this fraction of it, leaving time to stop. */
 export const LEASE_SAFE_RATIO = 0.75;
+
+/** The default time within which deleted data leaves a member's files. */
+export const ERASE_WITHIN_MS: number = 24 * 60 * 60_000;

@@ -29,6 +29,8 @@ pub struct NativeOptions {
     pub heartbeat_interval_ms: f64,
     /// Milliseconds without a heartbeat before a follower starts an election.
     pub election_timeout_ms: f64,
+    /// Milliseconds within which deleted data leaves the directory's files.
+    pub erase_within_ms: f64,
     /// The minimum severity of log events: "error", "warn", "info" or "debug".
     pub log_level: String,
     /// The event queue size, in bytes, at which the engine applies backpressure.
@@ -67,6 +69,12 @@ impl NativeOptions {
             log_level: Some(log_level),
             heartbeat_interval_ms: milliseconds("heartbeatIntervalMs", self.heartbeat_interval_ms)?,
             election_timeout_ms: milliseconds("electionTimeoutMs", self.election_timeout_ms)?,
+            erase_within_ms: integer_between(
+                "eraseWithinMs",
+                self.erase_within_ms,
+                1,
+                INTEGER_MAX,
+            )?,
             event_queue_bytes_max: integer_between(
                 "eventQueueBytesMax",
                 queue,

@@ -18,7 +18,7 @@
 //! Modules, from the top down; each uses only those below it:
 //! - `api`: the methods that the host calls
 //! - `incoming`: handlers for traffic from other nodes
-//! - `health`: moving leadership off an unhealthy node, and starting repairs
+//! - `health`: moving leadership off an unhealthy node, starting repairs, and erasing deleted data
 //! - `lifecycle`: creating, opening, reconfiguring and closing groups
 //! - `node`: node-wide state
 //! - `commands`: admission, proposing and forwarding

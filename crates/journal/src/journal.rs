@@ -23,7 +23,7 @@ use crate::store::{
     BatchStore, DirectoryLock, MarkerFiles, MemoryStore, SnapshotStore, format_of_level,
     open_directory,
 };
-use crate::writing::Shared;
+use crate::writing::{Shared, erase};
 
 /// A node's write-ahead log. Clones share one instance, which closes on [`Journal::close`] or when
 /// the last clone and the last [`GroupLog`] are dropped.
@@ -172,6 +172,26 @@ impl Journal {
         let format = format_of_level(level).ok_or_else(unknown)?;
         let lock = self.0.shared.lock.lock();
         lock.as_ref().map_or(Ok(()), |it| it.raise_format(format))
+    }
+
+    /// Leaves no byte of the records that are dead by now in any file. Blocks until then, while
+    /// writes continue. Returns `false` if it must be tried again, as on a full disk. Calls must not
+    /// overlap, and need a writer thread.
+    pub fn erase_dead_records(&self) -> Result<bool, JournalError> {
+        erase(&self.0.shared)
+    }
+
+    /// The last value passed to [`Journal::save_erased_at`] for this directory. Blocks on the disk.
+    #[must_use]
+    pub fn erased_at(&self) -> Option<u64> {
+        self.0.shared.lock.lock().as_ref()?.erased_at()
+    }
+
+    /// Stores when the last erasure began, as far as the disk allows. Blocks on the disk.
+    pub fn save_erased_at(&self, time_ms: u64) {
+        if let Some(lock) = &*self.0.shared.lock.lock() {
+            lock.save_erased_at(time_ms);
+        }
     }
 
     /// The groups that have a descriptor and were not removed, in order.

@@ -22,7 +22,7 @@
 //! - `inline`: inline writes on the caller's thread
 //! - `options`: configuration
 //! - `simulated`: a fault-injecting disk and a threadless writer, for tests
-//! - `writing`: the writer, background draining and garbage collection
+//! - `writing`: the writer, background draining, garbage collection and erasure
 //! - `recovery`: verifies the log and rebuilds the index
 //! - `store`: storage for batches and snapshots, on disk or in memory
 //! - `index`: the in-memory index and pending batches

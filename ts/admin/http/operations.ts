@@ -213,7 +213,8 @@ function numberOf(value: Json | undefined): number | undefined {
     : (value as number);
 }
 
-function flagOf(name: string, value: Json | undefined): boolean | undefined {
+/** @throws `INVALID_ARGUMENT` unless the argument is a boolean or missing */
+export function flagOf(name: string, value: Json | undefined): boolean | undefined {
   if (value === undefined || typeof value === "boolean") return value;
   throw invalidInput(`${name} must be true or false`);
 }

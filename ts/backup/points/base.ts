@@ -11,11 +11,16 @@ import { attemptPrefix } from "./names.ts";
 
 /** Increments of a keyspace, and so the files that a reader has open at once. */
 export const INCREMENTS_MAX = 16;
-/** A keyspace that changes is copied in full after this many points, so old values do expire. */
-export const FULL_COPY_POINTS = 1_440;
+/**
+ * The share of `keep` after which points stop building on a file that may hold deleted data. The last
+ * one that does is kept for `keep`, and its removal takes the rest of twice that.
+ */
+const FILE_AGE_SHARE_MAX = 1 / 3;
+/** Every file is read back within this many points. */
+const SCRUB_POINTS_MAX = 1_440;
 /** Increments whose sizes differ by more than this factor are not compacted together. */
 const SIZE_RATIO = 2;
-/** What a point reads back on average, unless that would take more than `FULL_COPY_POINTS`. */
+/** What a point reads back on average, unless that would take more than `SCRUB_POINTS_MAX`. */
 const SCRUB_BYTES = 256 * 1024;
 const SCRUB_FILES = 8;
 /** The earlier points whose files one point looks for, beside the oldest. */
@@ -24,6 +29,17 @@ const LISTINGS_MAX = 16;
 const IDS_FILES_MAX = 32;
 /** A shard keeps a few MiB of its latest idempotency keys at any age. */
 const IDS_RETAINED_BYTES = 1024 * 1024;
+
+/** The time of a new point, and how long points are kept. */
+export interface Retention {
+  readonly now: number;
+  readonly keepMs: number;
+}
+
+/** Whether a file from `time` must be replaced if it may hold deleted data. */
+export function isTooOld(time: number | undefined, { now, keepMs }: Retention): boolean {
+  return Math.abs(now - (time ?? 0)) >= keepMs * FILE_AGE_SHARE_MAX;
+}
 
 /**
  * Returns the increments that stay. The next one holds all changes since the last of them, so the
@@ -34,12 +50,12 @@ const IDS_RETAINED_BYTES = 1024 * 1024;
  */
 export function keptIncrements(
   increments: readonly Increment[],
-  number: number,
+  retention: Retention,
 ): readonly Increment[] {
   const [bottom, ...upper] = increments;
   if (bottom === undefined || upper.length === 0) return increments;
   const isOutgrown = upper.reduce((sum, { bytes }) => sum + bytes, 0) >= bottom.bytes;
-  if (isOutgrown || number - bottom.point >= FULL_COPY_POINTS) return [];
+  if (isOutgrown || isTooOld(bottom.time, retention)) return [];
   if (increments.length < INCREMENTS_MAX) return increments;
   const kept = upper.findLastIndex(({ bytes }, at) => {
     const above = upper.slice(at + 1);
@@ -88,7 +104,7 @@ export async function unusableFiles(
   }
   const work = files.reduce((sum, { bytes }) => sum + bytes / SCRUB_BYTES + 1 / SCRUB_FILES, 0);
   // Powers of two, so that a file does not keep missing its turn as the period changes.
-  const period = Math.min(2 ** Math.ceil(Math.log2(Math.max(1, work))), FULL_COPY_POINTS);
+  const period = Math.min(2 ** Math.ceil(Math.log2(Math.max(1, work))), SCRUB_POINTS_MAX);
   const isDue = ({ sha256 }: StoredFile) =>
     (previous.number + Number.parseInt(sha256.slice(0, 8), 16)) % period === 0;
   for (const file of files.filter((it) => isDue(it) && !unusable.has(it.file))) {

@@ -21,8 +21,9 @@ import {
 /** The share of the retention period that one unusually long gap between points can use up. */
 const GAP_SHARE_MAX = 1 / 4;
 
-/** How long the objects of an expired point stay, unless the retention period is shorter. */
+/** How long the objects of an expired point stay, unless this share of the retention period is shorter. */
 const REMOVAL_DELAY_MS_MAX = 3_600_000;
+const REMOVAL_DELAY_SHARE = 1 / 4;
 
 type Timed = Pick<PointSummary, "number" | "time">;
 
@@ -55,7 +56,7 @@ export async function expirePoints(
     const newest = await catalog.firstReadable(catalog.numbers.reverse());
     const first = Math.min(firstKept(points, options), newest?.number ?? 0);
     const expired = points.filter(({ number }) => number < first).length;
-    const graceMs = Math.min(keepMs, REMOVAL_DELAY_MS_MAX);
+    const graceMs = Math.min(keepMs * REMOVAL_DELAY_SHARE, REMOVAL_DELAY_MS_MAX);
     const due = [...catalog.objects.keys()]
       .flatMap((name) => parseOldestName(name) ?? [])
       .filter(({ time }) => Math.abs(now - time) >= graceMs)

@@ -16,6 +16,8 @@ export const POINT_FORMAT_VERSION = 1;
 export interface Increment extends Omit<StoredFile, "name" | "ranges"> {
   /** The number of the point that wrote it. */
   readonly point: number;
+  /** That point's time. 0.5.0 does not set it. */
+  readonly time?: number;
   /** The checkpoint by which the shards' leaders remember its moment. */
   readonly mark: number;
   /** The hash ranges that it holds in full, in order. Lower increments do not count there. */

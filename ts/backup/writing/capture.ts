@@ -125,7 +125,7 @@ class KeyspaceCopier {
 
   /** @param done - Converts the keyspace's progress into that of all. */
   async copy(keyspace: SourceKeyspace, done: (part: number) => number): Promise<PointKeyspace> {
-    const { writer, plan } = this.context;
+    const { writer, plan, time } = this.context;
     const { name } = keyspace;
     const report = (hash: number) => {
       const keys = this.readKeys;
@@ -142,7 +142,8 @@ class KeyspaceCopier {
       // Only with a checkpoint do the shards report exact counts.
       if (plan.point === undefined) ranges = [...written];
       const point = plan.point?.number ?? 0;
-      const added = { ...file, point, mark: opened[0]?.mark ?? 0, replaces: fullRanges(opened) };
+      const mark = opened[0]?.mark ?? 0;
+      const added = { ...file, point, time, mark, replaces: fullRanges(opened) };
       increments = opened.some(({ delta }) => delta) ? [...increments, added] : [added];
     }
     const ids = await this.copyIds(keyspace, ranges, base);

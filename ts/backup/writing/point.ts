@@ -3,7 +3,7 @@
 import { RaftKVError } from "../../base/errors.ts";
 import { toBackupError } from "../common.ts";
 import { HASH_VERSION } from "../format.ts";
-import { keptIncrements, unusableFiles } from "../points/base.ts";
+import { isTooOld, keptIncrements, type Retention, unusableFiles } from "../points/base.ts";
 import { describePoint, listNames, oldestNumber, type RestorePoint } from "../points/catalog.ts";
 import { POINT_FORMAT, POINT_FORMAT_VERSION, type PointManifest } from "../points/manifest.ts";
 import {
@@ -33,6 +33,8 @@ export interface PointOptions extends Pick<BackupOptions, "onProgress" | "signal
    * `attempts` of the history.
    */
   beforeCommit(attempts: readonly string[]): Promise<void>;
+  /** How long points are kept, which limits the age of the files that this one builds on. */
+  readonly keepMs: number;
   /** The previous attempt neither failed nor was killed, so it has left no files behind. */
   readonly followsSuccess?: boolean | undefined;
 }
@@ -55,7 +57,7 @@ export async function writePoint(
   source: BackupSource,
   storage: BackupStorage,
   history: PointHistory,
-  { beforeCommit, followsSuccess, onProgress, signal }: PointOptions,
+  { beforeCommit, keepMs, followsSuccess, onProgress, signal }: PointOptions,
 ): Promise<PointResult> {
   let writer: BackupWriter | undefined;
   try {
@@ -68,7 +70,7 @@ export async function writePoint(
     const unusable = await unusableFiles(storage, folder, previous, { replacesUnreadable, signal });
     const nameFile: NameFile = (attempt, count) => dataName(number, attempt, count);
     writer = new BackupWriter(storage, folder, nameFile, signal);
-    const point = { number, bases: basesOf(previous, unusable, number) };
+    const point = { number, bases: basesOf(previous, unusable, { now: Date.now(), keepMs }) };
     const plan = { point, onProgress, signal };
     const captured = await capture(source, writer, { ...plan, select: (it) => it.keyspaces });
     const omitted = captured.omitted?.map((it) => withLastPoint(it, newest)) ?? [];
@@ -129,7 +131,7 @@ async function skipLeftovers(
 function basesOf(
   previous: PointManifest | undefined,
   unusable: ReadonlyMap<string, string>,
-  number: number,
+  retention: Retention,
 ): Map<string, Base> {
   const isUnusable = ({ file }: { readonly file: string }) => unusable.has(file);
   return new Map(
@@ -137,8 +139,10 @@ function basesOf(
       const first = keyspace.layers.findIndex(isUnusable);
       const sound = first === -1 ? keyspace.layers : keyspace.layers.slice(0, first);
       // Without ranges to continue, the idempotency keys are saved in full.
-      const ranges = keyspace.ids?.some(isUnusable) ? [] : keyspace.ranges;
-      return [keyspace.name, { ...keyspace, layers: keptIncrements(sound, number), ranges }];
+      const { ids, idsTime } = keyspace;
+      const savesIds = ids !== undefined && (ids.some(isUnusable) || isTooOld(idsTime, retention));
+      const ranges = savesIds ? [] : keyspace.ranges;
+      return [keyspace.name, { ...keyspace, layers: keptIncrements(sound, retention), ranges }];
     }),
   );
 }

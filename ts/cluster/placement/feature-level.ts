@@ -22,6 +22,8 @@ export const FIRST_FEATURE_LEVEL = 1;
 export const ELEMENT_INDEXES_LEVEL = 5;
 /** The level from which shards share groups, and move between them. */
 export const SHARING_LEVEL = 5;
+/** The level from which a quiet shard's idempotency keys expire too. */
+export const ID_RETIREMENT_LEVEL = 5;
 
 /** The level of this release. */
 export const FEATURE_LEVEL = 5;

@@ -6,7 +6,7 @@ import { isUrl } from "../../base/backup-location.ts";
 import { checkDurability, type Durability } from "../../base/durability.ts";
 import { type Environment, readVariable, unquote } from "../../base/environment.ts";
 import { RaftKVError } from "../../base/errors.ts";
-import { OPTION_TIME_MAX_MS } from "../../base/limits.ts";
+import { ERASE_WITHIN_MS, OPTION_TIME_MAX_MS } from "../../base/limits.ts";
 import {
   checkNames,
   describeInput,
@@ -19,6 +19,7 @@ import { parseSecrets, type Secrets, secretsFromEnvironment } from "../../replic
 import { type AdminOptions, resolveAdmin } from "./admin-options.ts";
 import { type AdminSettings, isLoopback, splitAddress } from "./admin-settings.ts";
 import {
+  duration,
   type RestorePointOptions,
   type RestorePointSettings,
   resolveBackup,
@@ -87,6 +88,12 @@ export interface NodeOptions {
    * Default: a quarter of the machine's or container's memory. `RAFT_KV_MEMORY`
    */
   readonly memory?: number | string | undefined;
+  /**
+   * The time within which deleted and overwritten data leaves this node's files: milliseconds, or a
+   * duration such as "6h". Changed shards are rewritten twice in that time. Default "1d".
+   * `RAFT_KV_ERASE_WITHIN`
+   */
+  readonly eraseWithin?: number | string | undefined;
   /**
    * The most keyspaces of built-in parts that clients may have the cluster host. Default 256.
    * `RAFT_KV_MAX_CLIENT_KEYSPACES`
@@ -168,6 +175,7 @@ export interface NodeSettings {
   readonly durability: Durability;
   /** Bytes. */
   readonly memory: number;
+  readonly eraseWithin: number;
   readonly maxClientKeyspaces: number;
   readonly heartbeatInterval: number;
   readonly electionTimeout: number;
@@ -221,6 +229,7 @@ const OPTION_NAMES: readonly string[] = [
   "clusterName",
   "durability",
   "memory",
+  "eraseWithin",
   "maxClientKeyspaces",
   ...TIME_NAMES,
   "admin",
@@ -289,6 +298,7 @@ function complete(given: NodeOptions, environment: Environment): NodeSettings {
     clusterName: source.take("clusterName", "RAFT_KV_CLUSTER", clusterName) ?? "raft-kv",
     durability: source.take("durability", "RAFT_KV_DURABILITY", checkDurability) ?? "fsync",
     memory: source.take("memory", "RAFT_KV_MEMORY", parseMemory) ?? defaultMemory(),
+    eraseWithin: source.take("eraseWithin", "RAFT_KV_ERASE_WITHIN", eraseWithin) ?? ERASE_WITHIN_MS,
     maxClientKeyspaces:
       source.take("maxClientKeyspaces", "RAFT_KV_MAX_CLIENT_KEYSPACES", count) ?? 256,
     ...times,
@@ -437,6 +447,10 @@ function count(value: unknown, name: string, least = 0): number {
   const number = typeof value === "string" && /^\d+$/.test(value) ? Number(value) : value;
   if (typeof number === "number" && Number.isSafeInteger(number) && number >= least) return number;
   throw invalidOption(name, value, `a whole number, ${least} or more`);
+}
+
+function eraseWithin(value: unknown, name: string): number | undefined {
+  return duration(name, value, 1_000, "a second");
 }
 
 function flagOrText(value: unknown, name: string): boolean {

@@ -67,6 +67,7 @@ export type FindService = () => Promise<
   IndexService &
     Pick<KeyspaceAccess, "keysFrom" | "list" | "commandOnKeyspace" | "addIndexes" | "indexes"> & {
       shards: AdminPorts["shards"];
+      deregister: AdminPorts["deregister"];
       registerIfMissing(
         name: string,
         policy: SplitMergePolicyFields,
@@ -122,6 +123,10 @@ export class NodeAdminPorts implements AdminPorts {
 
   fleet(): FleetState {
     return this.core.fleet;
+  }
+
+  async deregister(keyspace: string): Promise<void> {
+    await (await this.service()).deregister(keyspace);
   }
 
   enableFeatureLevel(level: number): Promise<void> {

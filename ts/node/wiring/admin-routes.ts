@@ -10,6 +10,7 @@ import { DATA_PATHS } from "../../admin/dashboard/types.ts";
 import { backupRoutes } from "../../admin/http/backup.ts";
 import { healthRoutes } from "../../admin/http/health.ts";
 import { indexRoutes } from "../../admin/http/indexes.ts";
+import { keyspaceRoutes } from "../../admin/http/keyspaces.ts";
 import { operationRoutes } from "../../admin/http/operations.ts";
 import { queueRoutes } from "../../admin/http/queues.ts";
 import type { Route } from "../../admin/http/route.ts";
@@ -49,6 +50,7 @@ export function adminRoutes(node: AdministeredNode): Route[] {
   const indexes = indexRoutes(() => node.adminPorts());
   return [
     ...operationRoutes(node.admin),
+    ...keyspaceRoutes(() => node.adminPorts()),
     ...queues,
     ...indexes,
     ...backup,

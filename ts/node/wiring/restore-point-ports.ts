@@ -66,7 +66,8 @@ export function restorePointPorts(
       core.fleet.nodes.has(core.nodeId),
     async write(options) {
       const source = new ClusterSource(admin, options.signal);
-      const result = await withStorage((it) => writePoint(source, it, history(), options));
+      const all = { ...options, keepMs: settings.keep };
+      const result = await withStorage((it) => writePoint(source, it, history(), all));
       // No point can ever hold the groups of 0.1.0, so the status does not keep reporting them.
       const legacy = describeGroups(admin).omitted.map(({ name }) => name);
       return { ...result, omitted: result.omitted.filter(({ name }) => !legacy.includes(name)) };

@@ -10,6 +10,7 @@ import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { DecodeLimiter } from "../../shard/read-cache/key-lookup.ts";
+import { ID_RETIREMENT_LEVEL } from "../../cluster/placement/feature-level.ts";
 import type { Core } from "../core/core.ts";
 
 /** The node services that a group's leader needs to run commands. */
@@ -52,6 +53,10 @@ export function createNodeContext(
     spool: core.spool,
     transactionPeers: core.transactionRouter,
     idBudget: core.idBudget,
+    erasure: {
+      withinMs: core.settings.eraseWithin,
+      canRetireIds: () => core.features.isEnabled(ID_RETIREMENT_LEVEL),
+    },
     decodeLimiter: decodeLimiterOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     notifyChanged: (to, keyspace, hashes) => waitsOf(to).notify(to, keyspace, hashes),

@@ -23,6 +23,8 @@ export interface EngineOptions {
   readonly durability: "fsync" | "buffered";
   /** The memory budget of native shards, in bytes. */
   readonly memory: number;
+  /** Milliseconds within which deleted data leaves the directory's files. Default: a day. */
+  readonly eraseWithin?: number;
   /** A data directory with a different cluster name is rejected. */
   readonly clusterName: string;
   /** Milliseconds between a leader's heartbeats. */

@@ -5,6 +5,7 @@
 import { randomBytes } from "node:crypto";
 import { isMainThread } from "node:worker_threads";
 import { RaftKVError } from "../../base/errors.ts";
+import { ERASE_WITHIN_MS } from "../../base/limits.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
 import { DRAIN_BYTES_MAX, isClientNode } from "../../base/limits.ts";
 import { type Binding, loadBinding } from "./binding.ts";
@@ -60,7 +61,7 @@ export async function openEngine(
   const { NativeEngine: Native } = loadBinding();
   const delivery = new EventDelivery(onEvents);
   const { dataDir, clusterName, durability, heartbeatInterval, electionTimeout } = options;
-  const { logLevel, memory: memoryBytes } = options;
+  const { logLevel, memory: memoryBytes, eraseWithin: eraseWithinMs = ERASE_WITHIN_MS } = options;
   const native = await callNativeAsync(() =>
     Native.open(
       {
@@ -70,6 +71,7 @@ export async function openEngine(
         clusterName,
         logLevel,
         memoryBytes,
+        eraseWithinMs,
         heartbeatIntervalMs: heartbeatInterval,
         electionTimeoutMs: electionTimeout,
         eventQueueBytesMax: EVENT_QUEUE_BYTES_MAX,

@@ -49,6 +49,7 @@ const INDEX_KEYS = 61;
 const IDS = 63;
 const INDEXES = 71;
 const RESTORED_IDS = 73;
+const RETIRE_IDS = 75;
 
 const FRAGMENT_BYTES = 1024 * 1024;
 
@@ -275,6 +276,13 @@ export class EntryWriter {
       writeSized(entry, reply);
     }
     endSized(entry, section);
+  }
+
+  /** Adds a reading of the ID clock, and lets all stored idempotency keys expire. Needs level 5. */
+  addIdRetirement(clock: number): void {
+    const section = this.beginSection(RETIRE_IDS);
+    writeLong(this.entry, clock);
+    endSized(this.entry, section);
   }
 
   /** Adds sections that are already encoded. */

@@ -31,6 +31,7 @@ import type { Pause } from "./transactions/pauses.ts";
 import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { UniqueTerms } from "./unique/unique-terms.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
+import { ResultExpiry } from "./result-expiry.ts";
 import { KeyQueues } from "./write/key-queues.ts";
 import { KeyRewriter } from "./write/key-rewriter.ts";
 import { PutGate } from "./write/put-gate.ts";
@@ -49,6 +50,7 @@ export class Leadership {
   readonly scanner: ExpiryScanner;
   readonly queryExpiry: QueryExpiry;
   readonly scanExpiry: ScanExpiry;
+  private readonly resultExpiry: ResultExpiry;
   readonly transactions: ShardTransactions;
   readonly puts: PutGate;
   readonly unique: UniqueTerms;
@@ -167,6 +169,8 @@ export class Leadership {
     const dueKeys = { shard, keys, heap: context.heap, queues, bulk, clock, flush };
     this.queryExpiry = new QueryExpiry(dueKeys);
     this.alarms = new AlarmDispatcher(dueKeys);
+    const resume = (work: () => void) => this.runOutsideEvent(work);
+    this.resultExpiry = new ResultExpiry({ engine, group, erasure: context.erasure, queues, resume });
     this.scanExpiry = new ScanExpiry({
       engine,
       group,
@@ -429,6 +433,7 @@ export class Leadership {
     this.clock.lead(this.queues.inFlight.hasUnanswered);
     if (!this.context.onlyTransfers) this.scanner.start();
     this.queues.ids.start();
+    this.resultExpiry.start();
     this.transactions.begin();
     this.coverage.reset(true);
     this.puts.update();
@@ -578,6 +583,7 @@ export class Leadership {
     this.alarms.clear();
     this.scanner.stop();
     this.queues.ids.stop();
+    this.resultExpiry.stop();
     this.puts.close();
     this.transactions.stop();
     this.transactions.reset();
@@ -595,6 +601,7 @@ export class Leadership {
     this.coverage.reset(false);
     this.queues.hookQueue.stop();
     this.queues.ids.stop();
+    this.resultExpiry.stop();
     this.scanner.stop();
     this.transactions.stop();
     this.giveUp(this.queues.busy());

@@ -14,6 +14,7 @@ import type { Finding, TermInsertion } from "../protocol/unique-terms.ts";
 import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { CheckWindow } from "./unique/check-window.ts";
+import type { ErasureSettings } from "./result-expiry.ts";
 import type { IdAdmission } from "./write/shard-ids.ts";
 
 /** The node's holding area for payloads that are too large for one message. */
@@ -78,6 +79,7 @@ export interface ShardContext {
   readonly notifyOfEntry: (node: number, group: number, after: number) => void;
   readonly heap: CacheEvictor;
   readonly idBudget: IdAdmission;
+  readonly erasure: ErasureSettings;
   readonly spool: LocalSpool;
   readonly transactionPeers: TransactionPeers;
   readonly decodeLimiter: DecodeLimiter;

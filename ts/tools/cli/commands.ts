@@ -6,6 +6,7 @@ import { dashboard } from "./commands/dashboard.ts";
 import { command, deleteKey, get, keys, query, set } from "./commands/data.ts";
 import { demo } from "./commands/demo.ts";
 import { drain } from "./commands/drain.ts";
+import { dropKeyspace } from "./commands/drop-keyspace.ts";
 import { exportData } from "./commands/export.ts";
 import { finalizeUpgrade } from "./commands/finalize-upgrade.ts";
 import { groups } from "./commands/groups.ts";
@@ -33,7 +34,7 @@ import { verify } from "./commands/verify.ts";
 export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>> = {
   Server: [serve],
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
-  Maintenance: [transferLeader, drain, safeToStop, finalizeUpgrade, split, merge],
+  Maintenance: [transferLeader, drain, safeToStop, finalizeUpgrade, split, merge, dropKeyspace],
   Data: [keys, get, set, deleteKey, query, command, index, queue, exportData, importData],
   "Backup and recovery": [backup, restorePoints, restore, abandonRestore, recover],
   Diagnostics: [verify, sysdump],

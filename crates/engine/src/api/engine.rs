@@ -15,8 +15,8 @@ use crate::health;
 use crate::host::{EventQueue, StateMachineHost, dispatch, lease_slots};
 use crate::lifecycle::{self, OpenMode};
 use crate::node::{
-    DiskState, EngineOptions, NodeIdentity, Shared, Work, listen_to_journal, open_journal,
-    stored_groups,
+    DiskState, EngineOptions, Location, NodeIdentity, Shared, Work, listen_to_journal,
+    open_journal, stored_groups,
 };
 use crate::statistics::EngineStatistics;
 use crate::world::blocking;
@@ -61,6 +61,9 @@ impl Engine {
         engine.spawn(lifecycle::process_removals(shared(), excluded));
         engine.spawn(lifecycle::watch_silence(shared()));
         engine.spawn(health::monitor_health(shared()));
+        if matches!(engine.0.options.location, Location::Directory(_)) {
+            engine.spawn(health::erase_periodically(shared()));
+        }
         Ok(engine)
     }
 

@@ -36,6 +36,9 @@ const QUIESCE_AFTER: Duration = Duration::from_secs(10);
 /// deferring a follower would save little, and expose them to the variance of the others.
 const PROMPT_COMMIT: Duration = Duration::from_millis(2);
 
+/// Default time within which deleted data leaves the files.
+const ERASE_WITHIN: Duration = Duration::from_hours(24);
+
 /// Options for opening an engine.
 #[derive(Clone, Debug)]
 pub struct EngineOptions {
@@ -68,6 +71,8 @@ pub struct EngineOptions {
     pub memory_bytes: u64,
     /// Bytes by which a group's log may grow before a snapshot is due.
     pub snapshot_log_bytes_min: u64,
+    /// The time within which deleted data leaves the files of a directory.
+    pub erase_within_ms: u64,
     /// Minimum severity of log events sent to the host; `None` disables them.
     pub log_level: Option<LogLevel>,
     /// The source of the runtime, randomness and clocks.
@@ -94,6 +99,7 @@ impl EngineOptions {
             pending_commands_max: PENDING_COMMANDS_MAX,
             memory_bytes: u64::MAX,
             snapshot_log_bytes_min: SNAPSHOT_LOG_BYTES_MIN,
+            erase_within_ms: ERASE_WITHIN.as_millis() as u64,
             log_level: None,
             world: World::default(),
         }

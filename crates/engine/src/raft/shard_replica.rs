@@ -1,7 +1,7 @@
 //! A native shard's part of a group's replica.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -89,9 +89,10 @@ impl ShardReplica {
 
     /// Whether the shard needs a snapshot for its own sake, and not to shorten the log.
     pub(super) fn needs_snapshot(&self) -> bool {
-        let native = &self.native;
+        let (native, chain) = (&self.native, &self.chain);
+        let needs_rewrite = chain.is_damaged() || chain.awaits_rewrite.load(Ordering::SeqCst);
         native.is_loaded()
-            && (native.wants_snapshot() || native.shrinking.is_due() || self.chain.is_damaged())
+            && (native.wants_snapshot() || native.shrinking.is_due() || needs_rewrite)
     }
 
     /// Releases the lease and everything that waits for the shard.

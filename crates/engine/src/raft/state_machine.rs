@@ -232,9 +232,8 @@ impl StateMachine {
     /// Begins a snapshot before openraft asks for it, if a shard wants one and may write it. A
     /// group writes one at a time: a shard's next layer must begin where its stored one ends.
     fn begin_if_wanted(&mut self, concerned: &[Concerned]) {
-        let is_saving = |it: &Arc<ShardReplica>| it.native.is_snapshotting.load(Ordering::Relaxed);
         if wants_snapshot(concerned)
-            && !self.replica.all_shards().iter().any(is_saving)
+            && !self.replica.is_saving()
             && self.replica.snapshots.backoff.active_until().is_none()
             && let Some(permit) = self.scheduler.permit()
         {

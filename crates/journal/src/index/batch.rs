@@ -85,6 +85,8 @@ pub(crate) struct BatchQueue {
     written_bytes: usize,
     /// Batches below this one may be deleted, because a durable batch declares them unneeded.
     pub removable_below: u64,
+    /// Garbage collection retires the batches below this one, however little of them is dead.
+    pub erased_below: u64,
 }
 
 impl BatchQueue {
@@ -109,6 +111,7 @@ impl BatchQueue {
             written,
             written_bytes: 0,
             removable_below: oldest_needed_batch,
+            erased_below: 0,
         }
     }
 

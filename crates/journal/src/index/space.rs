@@ -107,6 +107,11 @@ impl SpaceTracker {
             .is_some_and(|retired| retired.batch < limit)
     }
 
+    /// The oldest batch that is not retired.
+    pub(crate) fn first(&self) -> u64 {
+        self.first
+    }
+
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes
     }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -73,8 +73,10 @@ pub(super) struct ChunkFiles {
     is_prepared: AtomicBool,
     /// Each file and its size, by file number.
     files: Mutex<BTreeMap<u64, (Arc<CachedFile>, u64)>>,
-    /// Locked only by the writer.
+    /// Locked only by the writer and an erasure.
     last: Mutex<Option<ActiveFile>>,
+    /// No file has batches both before this one and from it on.
+    boundary: AtomicU64,
 }
 
 /// The file that chunks are added to.
@@ -97,8 +99,9 @@ impl ActiveFile {
         Ok(())
     }
 
-    fn accepts(&self, batch: u64) -> bool {
-        self.batch == batch || self.bytes < CHUNK_FILE_BYTES
+    fn accepts(&self, batch: u64, boundary: u64) -> bool {
+        let crosses = self.batch < boundary && boundary <= batch;
+        self.batch == batch || (self.bytes < CHUNK_FILE_BYTES && !crosses)
     }
 }
 
@@ -132,6 +135,7 @@ impl ChunkFiles {
             is_prepared: AtomicBool::default(),
             files: Mutex::new(files),
             last: Mutex::default(),
+            boundary: AtomicU64::default(),
         })
     }
 
@@ -176,7 +180,7 @@ impl ChunkFiles {
         }
         let active = &mut *self.last.lock();
         let last = match active {
-            Some(last) if last.accepts(batch) => last,
+            Some(last) if last.accepts(batch, self.boundary.load(Ordering::SeqCst)) => last,
             _ => {
                 active.as_mut().map_or(Ok(()), ActiveFile::sync)?;
                 let begun = self.begin(batch).inspect_err(|error| {
@@ -247,6 +251,39 @@ impl ChunkFiles {
                 tracing::warn!(%error, number, "an obsolete chunk file could not be deleted");
             }
         }
+    }
+
+    /// Makes the batches from `first` on go into a new file.
+    pub(super) fn separate(&self, first: u64) {
+        self.boundary.store(first, Ordering::SeqCst);
+    }
+
+    /// Deletes the files of the batches before `first`, which must have been separated. That
+    /// includes the last file, and any whose deletion has failed before.
+    pub(super) fn erase_before(&self, first: u64) -> Result<(), JournalError> {
+        let _closed = self.last.lock().take_if(|it| it.number < first);
+        let _forgotten = {
+            let mut files = self.files.lock();
+            let kept = files.split_off(&first);
+            std::mem::replace(&mut *files, kept)
+        };
+        let failed = |error: io::Error| JournalError::io("deleting a file of the log", &error);
+        let is_gone = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+        let entries = match fs::read_dir(&self.folder) {
+            Err(error) if is_gone(&error) => return Ok(()),
+            entries => entries.map_err(failed)?,
+        };
+        for entry in entries {
+            let entry = entry.map_err(failed)?;
+            let number = entry.file_name().to_string_lossy().parse::<u64>();
+            if number.is_ok_and(|it| it < first)
+                && let Err(error) = fs::remove_file(entry.path())
+                && !is_gone(&error)
+            {
+                return Err(failed(error));
+            }
+        }
+        sync_directory(&self.folder)
     }
 
     /// Bytes on disk.

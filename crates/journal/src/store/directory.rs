@@ -9,6 +9,7 @@ use crate::format::SnapshotName;
 use crate::store::BatchStore;
 
 use super::directory_format::{self, BASE_FORMAT, WITHOUT_STAGING};
+use super::erasure_stamp;
 use super::files::{evict_page_cache, sync_directory};
 use super::mark_file::MarkFile;
 use super::permissions;
@@ -64,6 +65,14 @@ impl DirectoryLock {
     /// Raises the directory format, locking out the releases that cannot read it.
     pub(crate) fn raise_format(&self, format: u32) -> Result<(), JournalError> {
         directory_format::raise(&self.directory, format)
+    }
+
+    pub(crate) fn erased_at(&self) -> Option<u64> {
+        erasure_stamp::read(&self.directory)
+    }
+
+    pub(crate) fn save_erased_at(&self, time_ms: u64) {
+        erasure_stamp::write(&self.directory, time_ms);
     }
 }
 

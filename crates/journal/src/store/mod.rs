@@ -4,6 +4,7 @@ mod background_sync;
 mod chunk_files;
 mod directory;
 mod directory_format;
+mod erasure_stamp;
 mod file_cache;
 mod files;
 mod held_file;
@@ -13,6 +14,7 @@ mod memory;
 mod permissions;
 mod record_reader;
 mod sled_store;
+mod sled_swap;
 mod snapshot_folder;
 mod snapshot_reader;
 mod snapshots;
@@ -88,6 +90,20 @@ pub(crate) trait BatchStore: Send + Sync {
     /// Drains and syncs everything. No writes may follow.
     fn finish(&self) -> Result<(), JournalError> {
         Ok(())
+    }
+
+    /// Keeps the batches from `first` on, none of which is written yet, out of the files of earlier
+    /// ones.
+    fn separate(&self, first: u64) {
+        let _ = first;
+    }
+
+    /// Leaves no byte of the batches before `first` in any file. They must have been separated, and
+    /// a synced batch must declare them unneeded. May run beside the writer and the drainer.
+    /// Returns `false` if that is impossible for now, but the store is intact.
+    fn erase_before(&self, first: u64) -> Result<bool, JournalError> {
+        let _ = first;
+        Ok(true)
     }
 
     /// Bytes on disk.

@@ -5,10 +5,10 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{MappedRwLockReadGuard, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::clock;
 use crate::error::JournalError;
@@ -19,6 +19,7 @@ use crate::store::{BatchStore, ChunkVisitor};
 use super::chunk_files::{ChunkFiles, ChunkPointer};
 use super::files::{evict_page_cache, sync_directory, sync_file};
 use super::mark_file::MarkFile;
+use super::sled_swap;
 
 /// sled's cache is small because batches are written once and rarely read.
 const STORE_CACHE_BYTES: u64 = 8 * 1024 * 1024;
@@ -31,6 +32,9 @@ const STORE_UNCOUNTED_BYTES_MAX: usize = 48 * 1024;
 const STORE_CLOSE_MAX: Duration = Duration::from_secs(10);
 
 const STORE_CLOSE_POLL: Duration = Duration::from_millis(1);
+
+/// Each pass over a database that is being copied leaves fewer chunks to copy under the lock.
+const UNLOCKED_COPY_PASSES: usize = 3;
 
 /// Maps (batch, chunk) to a small chunk, or to a pointer into [`ChunkFiles`].
 ///
@@ -52,9 +56,11 @@ const STORE_CLOSE_POLL: Duration = Duration::from_millis(1);
 /// - On open it writes and renames `snap.*.generating`, and would mistake a partial one for its
 ///   latest state, so leftovers are deleted first. It repairs all other effects of an interrupted
 ///   open except a partial `conf` (see `directory.rs`).
+/// - Removed values stay in its file until their segment is reused, which may be never. Erasing them
+///   takes a new database.
 pub(crate) struct SledStore {
-    database: sled::Db,
-    file: File,
+    /// Locked exclusively while it is replaced. `None` if that has failed.
+    database: RwLock<Option<Database>>,
     folder: PathBuf,
     chunks: ChunkFiles,
     /// Deferred inserts in order: batch, chunk, value.
@@ -64,9 +70,19 @@ pub(crate) struct SledStore {
     uncounted: AtomicUsize,
     /// Bytes that the database has written since the last sync.
     unsynced: AtomicUsize,
-    /// Declared after the database, so that it is dropped after it.
+    /// The size of the database when it was last measured.
+    file_bytes: AtomicU64,
+}
+
+/// An open sled database.
+struct Database {
+    tree: sled::Db,
+    file: File,
+    /// Declared after the tree, so that it is dropped after it.
     _closed: AwaitClosed,
 }
+
+type Exclusive<'a> = RwLockWriteGuard<'a, Option<Database>>;
 
 /// On drop, waits until sled has released the database file.
 struct AwaitClosed {
@@ -169,10 +185,8 @@ fn guarded<T>(
     }
 }
 
-impl SledStore {
-    /// Opens the store of a journal's directory.
-    pub(crate) fn open(directory: &Path, mark: MarkFile) -> Result<SledStore, JournalError> {
-        let folder = &directory.join("log");
+impl Database {
+    fn open(folder: &Path) -> Result<Database, JournalError> {
         let config = sled::Config::new()
             .path(folder)
             .segment_size(STORE_SEGMENT_BYTES)
@@ -180,8 +194,6 @@ impl SledStore {
             .flush_every_ms(None)
             .cache_capacity(STORE_CACHE_BYTES)
             .use_compression(false);
-        // A previous instance in this process may still hold the file.
-        await_free(&folder.join("db"));
         // After a failed sync, Linux keeps the unwritten pages cached as if they were clean.
         // Recovery must not rely on data that never reached the disk.
         evict_page_cache(&folder.join("db"));
@@ -195,27 +207,124 @@ impl SledStore {
                 place,
             ));
         };
-        let database = opened.map_err(|failure| error("opening the log", &failure))?;
+        let tree = opened.map_err(|failure| error("opening the log", &failure))?;
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .open(folder.join("db"))
             .map_err(|failure| JournalError::io("opening the log", &failure))?;
-        let store = SledStore {
-            database,
+        Ok(Database {
+            tree,
             file,
-            folder: folder.clone(),
+            _closed: AwaitClosed {
+                database_file: folder.join("db"),
+            },
+        })
+    }
+
+    fn sync(&self) -> Result<(), JournalError> {
+        let synced = self.file.sync_data();
+        synced.map_err(|error| JournalError::io("syncing", &error))
+    }
+
+    fn flush_and_sync(&self) -> Result<(), JournalError> {
+        guarded("flushing", || self.tree.flush())?;
+        self.sync()
+    }
+
+    /// Adds the chunks from batch `first` on that `source` has gained since the last call, and drops
+    /// those that it has lost. Chunks are only ever added at the end and removed from the start.
+    fn catch_up(&self, source: &sled::Db, first: u64) -> Result<(), JournalError> {
+        guarded("copying the log", || {
+            let (Some((oldest, _)), Some((newest, _))) = (source.first()?, source.last()?) else {
+                return Ok(());
+            };
+            let start = self
+                .tree
+                .last()?
+                .map_or(key(first, 0).to_vec(), |it| it.0.to_vec());
+            for pair in source.range(start..=newest.to_vec()) {
+                let (key, value) = pair?;
+                self.tree.insert(key, value)?;
+            }
+            for key in self.tree.range(..oldest).keys() {
+                self.tree.remove(key?)?;
+            }
+            Ok(())
+        })?;
+        self.flush_and_sync()
+    }
+}
+
+impl SledStore {
+    /// Opens the store of a journal's directory.
+    pub(crate) fn open(directory: &Path, mark: MarkFile) -> Result<SledStore, JournalError> {
+        let folder = directory.join("log");
+        // A previous instance in this process may still hold the file.
+        await_free(&folder.join("db"));
+        sled_swap::complete(&folder)?;
+        sled_swap::clean_up(&folder)?;
+        let store = SledStore {
+            database: RwLock::new(Some(Database::open(&folder)?)),
+            folder,
             chunks: ChunkFiles::open(directory)?,
             pending: Mutex::default(),
             mark: Mutex::new(mark),
             uncounted: AtomicUsize::default(),
             unsynced: AtomicUsize::default(),
-            _closed: AwaitClosed {
-                database_file: folder.join("db"),
-            },
+            file_bytes: AtomicU64::default(),
         };
         store.check_no_blobs()?;
         Ok(store)
+    }
+
+    fn database(&self) -> Result<MappedRwLockReadGuard<'_, Database>, JournalError> {
+        let database = RwLockReadGuard::try_map(self.database.read(), Option::as_ref);
+        database.map_err(|_| JournalError::failed("the log could not be reopened after an erasure"))
+    }
+
+    /// Runs an operation on sled's tree.
+    fn tree<T>(
+        &self,
+        operation: &str,
+        work: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
+    ) -> Result<T, JournalError> {
+        let database = self.database()?;
+        guarded(operation, || work(&database.tree))
+    }
+
+    /// Builds a new database with the batches from `first` on, and commits to it. Writers wait only
+    /// for the last few chunks. Leaves both databases closed, unless it fails before closing.
+    fn copy_from(&self, first: u64) -> (Result<(), JournalError>, Option<Exclusive<'_>>) {
+        let folder = sled_swap::copy_folder(&self.folder);
+        let copy_most = || {
+            sled_swap::clean_up(&self.folder)?;
+            let copy = Database::open(&folder)?;
+            sync_directory(&folder)?;
+            sync_directory(&self.folder)?;
+            for _ in 0..UNLOCKED_COPY_PASSES {
+                copy.catch_up(&self.database()?.tree, first)?;
+            }
+            Ok(copy)
+        };
+        let copy = match copy_most() {
+            Ok(copy) => copy,
+            Err(error) => return (Err(error), None),
+        };
+        let mut database = self.database.write();
+        let copied = database
+            .as_ref()
+            .ok_or(JournalError::Closed)
+            .and_then(|it| {
+                copy.catch_up(&it.tree, first)?;
+                drop(copy);
+                sync_file(&folder.join("db"))
+            });
+        if copied.is_err() {
+            return (copied, None);
+        }
+        *database = None;
+        (sled_swap::commit(&self.folder), Some(database))
     }
 
     /// Syncs the files and directory entries of a new database.
@@ -241,14 +350,14 @@ impl SledStore {
 
     fn flush_database(&self) -> Result<(), JournalError> {
         self.uncounted.store(0, Ordering::Relaxed);
-        let written = guarded("flushing", || self.database.flush())?;
+        let written = self.tree("flushing", |it| it.flush())?;
         self.unsynced.fetch_add(written, Ordering::Relaxed);
         Ok(())
     }
 
     /// The value in sled: a chunk or a pointer.
     fn stored(&self, batch: u64, chunk: u32) -> Result<Option<Vec<u8>>, JournalError> {
-        let found = guarded("reading", || self.database.get(key(batch, chunk)))?;
+        let found = self.tree("reading", |it| it.get(key(batch, chunk)))?;
         Ok(found.map(|value| value.to_vec()))
     }
 
@@ -286,8 +395,8 @@ impl BatchStore for SledStore {
             let Some((batch, chunk, value)) = next else {
                 return self.flush_database();
             };
-            guarded("writing", || {
-                self.database.insert(key(batch, chunk), value.as_slice())
+            self.tree("writing", |it| {
+                it.insert(key(batch, chunk), value.as_slice())
             })?;
             // Dequeue only after the insert, so that readers always find the chunk.
             self.pending.lock().pop_front();
@@ -298,9 +407,7 @@ impl BatchStore for SledStore {
     fn sync(&self) -> Result<(), JournalError> {
         // Reset first, because this sync does not cover concurrent writes.
         self.unsynced.store(0, Ordering::Relaxed);
-        self.file
-            .sync_data()
-            .map_err(|error| JournalError::io("syncing", &error))
+        self.database()?.sync()
     }
 
     fn read(&self, batch: u64, chunk: u32) -> Result<Option<Vec<u8>>, JournalError> {
@@ -321,13 +428,11 @@ impl BatchStore for SledStore {
 
     fn remove(&self, retired: Retired) -> Result<(), JournalError> {
         for chunk in 0..retired.chunks {
-            let removed = guarded("removing", || {
-                self.database.remove(key(retired.batch, chunk))
-            })?;
+            let removed = self.tree("removing", |it| it.remove(key(retired.batch, chunk)))?;
             self.account(removed.map_or(0, |value| value.len()))?;
         }
         if self.chunks.can_retire_after(retired.batch)
-            && let Some((oldest, _)) = guarded("reading", || self.database.first())?
+            && let Some((oldest, _)) = self.tree("reading", |it| it.first())?
         {
             self.chunks.retire(decode_key(&oldest)?.0);
         }
@@ -335,7 +440,7 @@ impl BatchStore for SledStore {
     }
 
     fn last(&self) -> Result<Option<(u64, u32, Vec<u8>)>, JournalError> {
-        let Some((key, _)) = guarded("reading", || self.database.last())? else {
+        let Some((key, _)) = self.tree("reading", |it| it.last())? else {
             return Ok(None);
         };
         let (batch, chunk) = decode_key(&key)?;
@@ -344,7 +449,7 @@ impl BatchStore for SledStore {
     }
 
     fn scan(&self, visit: &mut ChunkVisitor<'_>) -> Result<(), JournalError> {
-        let mut pairs = self.database.iter();
+        let mut pairs = self.database()?.tree.iter();
         while let Some((key, value)) = guarded("reading", || pairs.next().transpose())? {
             let (batch, chunk) = decode_key(&key)?;
             match ChunkPointer::decode(&value) {
@@ -366,8 +471,35 @@ impl BatchStore for SledStore {
         self.mark.lock().save(batch)
     }
 
+    fn separate(&self, first: u64) {
+        self.chunks.separate(first);
+    }
+
+    fn erase_before(&self, first: u64) -> Result<bool, JournalError> {
+        let (copied, closed) = self.copy_from(first);
+        if let Some(mut database) = closed {
+            sled_swap::complete(&self.folder)?;
+            let reopened = Database::open(&self.folder)?;
+            reopened.flush_and_sync()?;
+            *database = Some(reopened);
+        }
+        let cleaned = sled_swap::clean_up(&self.folder);
+        let erased = (copied.and(cleaned)).and_then(|()| self.chunks.erase_before(first));
+        if let Err(error) = &erased {
+            tracing::warn!(%error, "deleted data could not be erased from the log");
+        }
+        Ok(erased.is_ok())
+    }
+
+    /// Does not wait for an erasure, because the event loop calls it.
     fn disk_bytes(&self) -> u64 {
-        self.file.metadata().map_or(0, |file| size_on_disk(&file)) + self.chunks.disk_bytes()
+        if let Some(database) = self.database.try_read()
+            && let Some(Ok(file)) = database.as_ref().map(|it| it.file.metadata())
+        {
+            self.file_bytes
+                .store(size_on_disk(&file), Ordering::Relaxed);
+        }
+        self.file_bytes.load(Ordering::Relaxed) + self.chunks.disk_bytes()
     }
 }
 

@@ -4,6 +4,7 @@ mod buffered;
 mod chunk_files;
 mod corruption;
 mod directory;
+mod erasure;
 mod failure;
 mod gc;
 mod hostile;

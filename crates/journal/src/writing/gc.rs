@@ -7,6 +7,7 @@
 use super::shared::Shared;
 use crate::error::JournalError;
 use crate::format::{RecordPointer, Records};
+use crate::index::BatchQueue;
 use crate::store::RecordReader;
 
 /// Ratio of dead to live bytes above which garbage collection runs.
@@ -18,7 +19,8 @@ const GC_BYTES_PER_STEP: u64 = 512 * 1024;
 /// Reclaimable bytes that justify writing an empty batch while idle.
 const IDLE_RETIRE_BYTES: u64 = 1024 * 1024;
 
-/// Runs one bounded step if dead bytes exceed the threshold. Returns whether it did any work.
+/// Runs one bounded step if dead bytes exceed the threshold, or an erasure waits. Returns whether
+/// it did any work.
 pub(crate) fn collect_garbage(shared: &Shared) -> Result<bool, JournalError> {
     let oldest = {
         let log_index = shared.log_index.lock();
@@ -28,16 +30,25 @@ pub(crate) fn collect_garbage(shared: &Shared) -> Result<bool, JournalError> {
         if log_index.check_open().is_err() || log_index.batches.moving() > 0 {
             return Ok(false);
         }
-        if dead <= tolerated.max(shared.settings.gc_dead_bytes_min) {
+        let BatchQueue {
+            written,
+            erased_below,
+            ..
+        } = log_index.batches;
+        let last = if dead > tolerated.max(shared.settings.gc_dead_bytes_min) {
+            written
+        } else if space.first() < erased_below {
+            written.min(erased_below - 1)
+        } else {
             return Ok(false);
-        }
+        };
         let mut read = 0;
         let budget = |&(_, bytes): &(u64, u64)| {
             let within = read < GC_BYTES_PER_STEP;
             read += bytes;
             within
         };
-        let live = space.oldest_live(log_index.batches.written);
+        let live = space.oldest_live(last);
         live.take_while(budget)
             .map(|(batch, _)| batch)
             .collect::<Vec<_>>()

@@ -92,7 +92,7 @@ impl<'a> RestoredIds<'a> {
     }
 }
 
-fn check_clock(clock_ms: u64) -> Result<(), Malformed> {
+pub(super) fn check_clock(clock_ms: u64) -> Result<(), Malformed> {
     match clock_ms {
         1..=NUMBER_MAX => Ok(()),
         _ => Err(Malformed("the ID clock is out of range")),

@@ -129,6 +129,11 @@ pub enum Section<'a> {
     Ids(NewIds<'a>),
     /// A reading of the ID clock, and the idempotency keys that a restore adds or forgets.
     RestoredIds(RestoredIds<'a>),
+    /// Makes all stored idempotency keys expire by age, even the latest ones.
+    RetireIds {
+        /// The leader's reading of the ID clock.
+        clock_ms: u64,
+    },
     /// Records that hook events were delivered.
     HookDelivered {
         /// The last log index whose events were delivered.
@@ -162,6 +167,7 @@ const INDEX_KEYS: u64 = 61;
 const IDS: u64 = 63;
 const INDEXES: u64 = 71;
 const RESTORED_IDS: u64 = 73;
+const RETIRE_IDS: u64 = 75;
 
 impl<'a> Entry<'a> {
     /// Encodes the entry. Validates it as `decode` does, so that invalid entries never reach a log.
@@ -251,7 +257,7 @@ impl<'a> Entry<'a> {
                 // A resolve changes only locked keys, which no replica serves.
                 transaction::RESOLVE | transaction::RECOVER | transaction::FORGET => {}
                 mutation::KEEP | step::CALL | CHECK | HOOK | HOOK_DELIVERED | STAMPS => {}
-                INDEX_KEYS | INDEXES | IDS | RESTORED_IDS => {}
+                INDEX_KEYS | INDEXES | IDS | RESTORED_IDS | RETIRE_IDS => {}
                 _ => return false,
             }
         }
@@ -373,6 +379,10 @@ impl<'a> Section<'a> {
                 restored.put(out);
                 RESTORED_IDS
             }
+            Self::RetireIds { clock_ms } => {
+                put_varint(out, *clock_ms);
+                RETIRE_IDS
+            }
             Self::Stamps(ranges) => {
                 ranges.iter().for_each(|range| range.put(out));
                 STAMPS
@@ -413,6 +423,9 @@ impl<'a> Section<'a> {
             INDEX_KEYS => Self::IndexKeys,
             INDEXES => Self::Indexes(IndexSet::read(&mut content)?),
             RESTORED_IDS => Self::RestoredIds(RestoredIds::read(&mut content)?),
+            RETIRE_IDS => Self::RetireIds {
+                clock_ms: content.varint()?,
+            },
             IDS => Self::Ids(NewIds::read(&mut content)?),
             STAMPS => Self::Stamps(StampRange::read_all(&mut content)?),
             HOOK => Self::Hook {
@@ -525,6 +538,7 @@ impl<'a> Validator<'a> {
             Section::IndexKeys => Ok(()),
             Section::Indexes(set) => set.check(),
             Section::RestoredIds(restored) => restored.check(),
+            Section::RetireIds { clock_ms } => ids::check_clock(*clock_ms),
             Section::Check | Section::HookDelivered { .. } | Section::Fragment { .. } => Ok(()),
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! Age is measured on the shard's *ID clock*, which leaders advance by the time that passes on their
 //! monotonic clocks. A wall clock that jumps ahead therefore expires nothing. The latest
-//! segments stay at any age, so that a quiet shard remembers ids for longer.
+//! segments stay until the leader retires them, so that a quiet shard remembers ids for longer.
 
 mod codec;
 mod listing;
@@ -163,6 +163,21 @@ impl Ids {
             Arc::make_mut(&mut self.segments).retain(is_kept);
             self.measure();
         }
+    }
+
+    /// Displaces all segments from the latest ones, by an empty one that weighs as much as those.
+    /// `version` must be above the change counter.
+    pub(crate) fn retire(&mut self, version: u64) {
+        let is_spacer = |it: &Segment| it.weight == RECENT_BYTES && it.records.count() == 0;
+        if self.segments.last().is_some_and(is_spacer) {
+            return;
+        }
+        self.seal();
+        self.push(version, 0, false, Arc::default());
+        if let Some(spacer) = Arc::make_mut(&mut self.segments).last_mut() {
+            spacer.weight = RECENT_BYTES;
+        }
+        self.measure();
     }
 
     /// The number from which segments stay at any age.

@@ -89,6 +89,13 @@ impl Shard {
         Effect::Accepted
     }
 
+    /// Lets the stored ids expire, however few follow them.
+    pub(super) fn retire_ids(&mut self, clock_ms: u64) -> Effect {
+        self.ids.retire(self.changes + 1);
+        self.advance_ids(clock_ms);
+        Effect::Accepted
+    }
+
     /// Completes an entry. New ids count as a change only now, and only if no key changed after
     /// them, because the leader derives the versions of keys by counting their changes.
     pub(super) fn settle_ids(&mut self) {

@@ -187,6 +187,7 @@ impl Shard {
                     Effect::Accepted
                 }
                 Section::RestoredIds(restored) => applier.shard.restore_ids(*restored),
+                Section::RetireIds { clock_ms } => applier.shard.retire_ids(*clock_ms),
                 Section::Call(call) => {
                     let origin = entry.sessions[call.session as usize].origin(call.request);
                     Effect::Refused(vec![applier.shard.call(origin, call)])

@@ -282,6 +282,30 @@ fn a_quiet_shard_keeps_its_ids_in_few_segments_without_a_running_clock() {
 }
 
 #[test]
+fn retired_ids_last_ten_minutes_and_then_leave_the_snapshot() {
+    let has_key = |owner: &Owner, id| {
+        let (bytes, key) = (snapshot(&owner.shard).concat(), key(id));
+        bytes.windows(key.len()).any(|it| it == key)
+    };
+    let mut owner = filled(50..55);
+    for _ in 0..2 {
+        let clock_ms = owner.clock_ms;
+        owner.apply(Vec::new(), vec![Section::RetireIds { clock_ms }]);
+    }
+    owner.run([7]);
+    owner.wait(TEN_MINUTES_MS);
+    owner.restart();
+    assert!((50..55).all(|id| owner.knows(id) && has_key(&owner, id)));
+    assert!(owner.shard.needs_id_clock());
+    owner.wait(ID_RETENTION_MS);
+    assert!(!(50..55).any(|id| owner.knows(id) || has_key(&owner, id)));
+    assert!(owner.knows(7) && !owner.shard.needs_id_clock());
+    let mut second = Owner::new(None);
+    Move::begin(1, &mut owner, &mut second).complete();
+    assert!(owner.knows(7) != second.knows(7));
+}
+
+#[test]
 fn a_steady_stream_keeps_only_the_recent_ids() {
     let mut owner = filled(0..0);
     for second in 0..2_000_u64 {

@@ -55,6 +55,7 @@ export async function writeNext(
     storage,
     { clusterId, ...known(), ...history },
     {
+      keepMs: Infinity,
       ...options,
       beforeCommit: async (attempts) => {
         remember({ attempts });

@@ -53,6 +53,7 @@ describe("options of a node", () => {
       shardIneligiblePeriodAfterSplitOrMerge: 2000,
       balancingInterval: 1000,
       keyspaceReopenTimeout: 60_000,
+      eraseWithin: 86_400_000,
       maxClientKeyspaces: 256,
       nodePurgeFailureTimeWindow: 600_000,
       nodeProbationPeriod: 600_000,

@@ -17,6 +17,7 @@ const OPTIONS = {
   logLevel: "error",
   heartbeatIntervalMs: 250,
   electionTimeoutMs: 1000,
+  eraseWithinMs: 86_400_000,
   eventQueueBytesMax: 1 << 20,
   isClient: false,
   eventBatchBytesMax: 1 << 16,

@@ -11,6 +11,7 @@ const workerData = {
   logLevel: "error",
   heartbeatIntervalMs: 250,
   electionTimeoutMs: 1000,
+  eraseWithinMs: 86_400_000,
   eventQueueBytesMax: 1 << 20,
   eventBatchBytesMax: 1 << 16,
 };

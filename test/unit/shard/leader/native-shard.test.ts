@@ -103,6 +103,7 @@ function createShard(module: Times, record: Stored = { found: null, now: GROUP_T
     hasOthers: () => false,
     isListening: false,
     idBudget: undefined as never,
+    erasure: { withinMs: 86_400_000, canRetireIds: () => false },
     sendResults: () => Promise.reject(),
   };
   const shard = new NativeShard({

@@ -15,7 +15,7 @@ const HANDOFF_BYTES_MAX: number = 32 * 1024 * 1024;
 /** Time after a node's last command on a shard when its results stop blocking a transfer. */
 export const UNACKNOWLEDGED_RESULTS_MS: number = 10 * 60_000;
 /** Silent senders acknowledged at once, since the entry must list them all. */
-const SILENT_SENDERS_MAX = 128;
+export const SILENT_SENDERS_MAX = 128;
 
 /** The source shard of a transfer. */
 export interface HandoffContext {

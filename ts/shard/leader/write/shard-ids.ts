@@ -128,6 +128,12 @@ export class ShardIds {
     this.scheduleTick();
   }
 
+  /** Lets the stored ids expire at the usual age, even if no others follow. */
+  retire(): void {
+    this.context.send((writer) => writer.addIdRetirement(this.readClock()));
+    this.scheduleTick();
+  }
+
   /** Prepares to send a range. Ids that 0.4.0 stored in sessions move in one message, so the excess is evicted. */
   beforeSending(senders: Sender[]): void {
     const { engine, group } = this.context;

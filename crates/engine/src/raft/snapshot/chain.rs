@@ -1,6 +1,7 @@
 //! The stored snapshot of a group or of a shard.
 
 use std::io;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
@@ -19,6 +20,8 @@ pub(crate) struct SnapshotChain {
     pub(crate) log: GroupLog,
     /// The base layer number of the last snapshot found damaged.
     damaged: Mutex<Option<u64>>,
+    /// An erasure waits for a shard's full snapshot.
+    pub(in crate::raft) awaits_rewrite: AtomicBool,
     /// Serializes replacement of the current snapshot.
     finishing: tokio::sync::Mutex<()>,
 }
@@ -96,6 +99,7 @@ impl SnapshotChain {
         Self {
             log,
             damaged: Mutex::default(),
+            awaits_rewrite: AtomicBool::new(false),
             finishing: tokio::sync::Mutex::default(),
         }
     }

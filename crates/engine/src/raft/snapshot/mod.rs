@@ -4,6 +4,7 @@ pub(super) mod backoff;
 pub(super) mod builder;
 pub(super) mod bundle;
 pub(super) mod chain;
+pub(super) mod erasing;
 pub(super) mod eviction;
 pub(super) mod failures;
 pub(super) mod installing;

@@ -28,14 +28,17 @@ struct Capture {
     state: Option<(u64, Snapshot)>,
     /// The base for an incremental snapshot.
     below: Option<SnapshotInfo>,
+    /// Whether it is the full snapshot that an erasure waits for.
+    erases: bool,
 }
 
 impl Capture {
     fn of(replica: &Replica, shard: Arc<ShardReplica>, last: u64) -> Self {
         let (native, chain) = (&shard.native, &shard.chain);
         native.is_snapshotting.store(true, Ordering::Relaxed);
+        let erases = chain.awaits_rewrite.load(Ordering::SeqCst);
         let is_base = |it: &SnapshotInfo| {
-            !chain.is_damaged() && replica.snapshots.allows_incremental(it, native)
+            !erases && !chain.is_damaged() && replica.snapshots.allows_incremental(it, native)
         };
         let below = chain.stored().filter(is_base);
         let state = native.snapshot_at(last, below.as_ref().map(|it| it.number));
@@ -43,6 +46,7 @@ impl Capture {
             shard,
             state,
             below,
+            erases,
         }
     }
 
@@ -60,6 +64,9 @@ impl Capture {
         };
         shard.chain.finish(writer, meta).await?;
         shard.saved_up_to(index);
+        if self.erases {
+            shard.chain.awaits_rewrite.store(false, Ordering::SeqCst);
+        }
         // An apply that is blocked on disk may hold the state lock.
         world::blocking(move || shard.native.saved(number)).await?;
         evict(replica, &self.shard).await;

@@ -1,7 +1,7 @@
 //! A replica's snapshot state, and the policy for when to write one.
 
 use std::sync::Weak;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use raft_kv_journal::{SnapshotFileWriter, SnapshotInfo};
@@ -50,6 +50,8 @@ pub(crate) struct SnapshotTracker {
     pub(in crate::raft) interrupted: parking_lot::Mutex<Weak<Bundle>>,
     /// A shard's state is being replaced by one with evicted keys.
     pub(in crate::raft) is_evicting: AtomicBool,
+    /// An erasure drops the entries up to this index, so the log retains them for no follower.
+    pub(in crate::raft) erased_up_to: AtomicU64,
     tail: parking_lot::Mutex<LogTail>,
     log_bytes_min: u64,
 }
@@ -64,7 +66,7 @@ impl SnapshotTracker {
             receiving: tokio::sync::Mutex::default(),
             interrupted: parking_lot::Mutex::default(),
             is_evicting: AtomicBool::new(false),
-
+            erased_up_to: AtomicU64::new(0),
             tail: parking_lot::Mutex::default(),
             log_bytes_min,
         }

@@ -5,6 +5,7 @@
 //! is receiving entries, however slowly.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use crate::limits::SNAPSHOT_LOG_DIVISOR;
 use crate::raft::replica::Replica;
@@ -28,6 +29,7 @@ impl Replica {
         let mut replicated = BTreeMap::new();
         self.notify(|listener| replicated = listener.replicated());
         let snapshot = self.stored_bytes();
+        let erased_up_to = self.snapshots.erased_up_to.load(Ordering::SeqCst);
         let mut least = last;
         for (node, matching) in replicated
             .into_iter()
@@ -40,7 +42,8 @@ impl Replica {
                 // catch up anyway.
                 snapshot.max(RETAINED_LOG_BYTES_MIN)
             };
-            if self.log.bytes_after(matching.map_or(0, |it| it.index)) < retained {
+            let index = matching.map_or(0, |it| it.index);
+            if index >= erased_up_to && self.log.bytes_after(index) < retained {
                 least = least.min(matching);
             } else if let Some(stream) = self.follower(node, |it| it.stream.take()) {
                 stream.abort();

@@ -18,7 +18,6 @@ use crate::store::{BatchStore, ChunkVisitor};
 use drain_queue::DrainQueue;
 pub(crate) use file::{DiskFile, StagingFile};
 use halves::Halves;
-#[cfg(any(test, feature = "testing"))]
 pub(crate) use record::BLOCK_BYTES;
 use record::{BatchRecord, FIRST_EPOCH, HEADER_BYTES, Header, Watermarks};
 
@@ -56,7 +55,7 @@ pub(crate) struct StagedStore<H, F> {
     file: F,
     file_bytes: u64,
     batch_bytes_max: usize,
-    /// Locked only by the writer.
+    /// Locked only by the writer and an erasure.
     state: Mutex<WriterState>,
     /// The last batch in the inactive half, or 0. Batches up to it must be drained soon.
     drain_target: AtomicU64,
@@ -210,6 +209,25 @@ impl<H: BatchStore, F: StagingFile> StagedStore<H, F> {
         Ok(())
     }
 
+    /// Drains the file and overwrites its records with zeros.
+    fn wipe(&self) -> Result<(), JournalError> {
+        // Most of the draining happens before the writer has to wait.
+        let written = self.state.lock().written;
+        self.queue.drain_up_to(written, usize::MAX)?;
+        self.queue.sync()?;
+        let state = &mut *self.state.lock();
+        self.queue.drain_up_to(u64::MAX, usize::MAX)?;
+        self.queue.sync()?;
+        if state.begun {
+            self.begin_epoch(state)?;
+        }
+        // By blocks, because Linux would cache one large write in large folios.
+        for offset in (HEADER_BYTES as u64..self.file_bytes).step_by(BLOCK_BYTES) {
+            self.file.write(offset, &[0; BLOCK_BYTES])?;
+        }
+        self.file.sync()
+    }
+
     fn sync_log_store(&self, state: &mut WriterState) -> Result<(), JournalError> {
         self.queue.sync()?;
         state.store_dirty = false;
@@ -318,6 +336,16 @@ impl<H: BatchStore, F: StagingFile> BatchStore for StagedStore<H, F> {
             state.begun = false;
         }
         Ok(())
+    }
+
+    fn separate(&self, first: u64) {
+        self.queue.log_store.separate(first);
+    }
+
+    fn erase_before(&self, first: u64) -> Result<bool, JournalError> {
+        // This also gives the log store the batch that declares the earlier ones unneeded.
+        self.wipe()?;
+        self.queue.log_store.erase_before(first)
     }
 
     fn disk_bytes(&self) -> u64 {
