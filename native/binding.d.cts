@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (4ad300af2b69a43f) by `npm run build`. Private.
+// Generated from crates/addon/src (d2241499475ed9f8) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -674,6 +674,8 @@ export interface NativeOptions {
   heartbeatIntervalMs: number
   /** Milliseconds without a heartbeat before a follower starts an election. */
   electionTimeoutMs: number
+  /** Milliseconds within which deleted data leaves the directory's files. */
+  eraseWithinMs: number
   /** The minimum severity of log events: "error", "warn", "info" or "debug". */
   logLevel: string
   /** The event queue size, in bytes, at which the engine applies backpressure. */

@@ -174,7 +174,7 @@ impl Journal {
         lock.as_ref().map_or(Ok(()), |it| it.raise_format(format))
     }
 
-    /// Leaves no byte of the records that are dead by now in any file. Blocks until then, while
+    /// Leaves no byte of the entries dropped so far in any file. Blocks until then, while
     /// writes continue. Returns `false` if it must be tried again, as on a full disk. Calls must not
     /// overlap, and need a writer thread.
     pub fn erase_dead_records(&self) -> Result<bool, JournalError> {

@@ -106,7 +106,7 @@ it("an idle cluster erases values, keys, index terms and keyspaces, also beside 
     await expectFound(node.dataDir, kept);
   }
   expect(await (await start(first)).shared.get("Kkept")).toEqual({ mail: "Tkept", text: "Vkept" });
-  expect(await first.fleet.admin.verify()).toMatchObject({ ok: true });
+  expect(await first.fleet.admin.verify()).toMatchObject({ verified: true });
 });
 
 it("keys that were split off and merged back leave no copy behind", async () => {
@@ -132,7 +132,6 @@ it("a process that restarts all the time erases incremental snapshots, and then 
     const node = await openNode({ dataDir, memory: "16 MiB", ...options });
     return { node, store: await openStore({ kv: node.kv }) };
   };
-  const snapshots = () => filesIn(join(dataDir, "snapshots")).filter((it) => statSync(it).size > 0);
   const before = await open({});
   await before.store.set("Kdeleted", "Vdeleted");
   for (let key = 0; key < 300; key++) await before.store.set(key, "x".repeat(100_000));
@@ -154,12 +153,11 @@ it("a process that restarts all the time erases incremental snapshots, and then 
 
   const { logger, next } = passCounter();
   const idle = await open({ ...OFTEN, logger });
-  await next(2);
-  const large = () => snapshots().filter((it) => statSync(it).size > 1e6);
-  const files = large();
-  expect(files).not.toEqual([]);
+  await next(4);
+  const written = () => filesIn(dataDir).filter((it) => it !== stamp).map((it) => [it, statSync(it).mtimeMs]);
+  const files = written();
   await next(3);
-  expect(large()).toEqual(files);
+  expect(written()).toEqual(files);
   expect(await idle.store.get(299)).toHaveLength(100_000);
 });
 

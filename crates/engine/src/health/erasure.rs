@@ -122,7 +122,13 @@ impl Eraser {
         let begun = Instant::now();
         for id in std::mem::take(groups) {
             let is_erased = match self.await_ready(id, begun + self.patience()).await? {
-                Some(group) => self.erase_group(&group).await?,
+                Some(group) => {
+                    let is_erased = self.erase_group(&group).await?;
+                    if let Some(group) = group.upgrade().filter(|_| !is_erased) {
+                        group.replica.abandon_erasure();
+                    }
+                    is_erased
+                }
                 None => false,
             };
             if !is_erased && self.shared()?.stored_log(id).is_ok() {
@@ -171,6 +177,10 @@ impl Eraser {
         let Some(replica) = group.upgrade().map(|it| it.replica.clone()) else {
             return Some(false);
         };
+        // Only the host could write its snapshot. Such a log has no keys, unless it is from 0.1.0.
+        if !replica.applies() {
+            return Some(true);
+        }
         replica.discard_obsolete_download().await;
         let begin = move || replica.can_erase().then(|| replica.begin_erasure());
         let Some(last) = blocking(begin).await.ok()? else {

@@ -48,6 +48,8 @@ pub(crate) struct LogIndex {
     pub cached_bytes: u64,
     /// Groups with released entries that cannot be evicted until they are written.
     pub eviction_pending: Vec<u32>,
+    /// Whether entries may have been dropped since the last erasure began.
+    pub needs_erasure: bool,
     pub failure: Option<JournalError>,
     pub closing: bool,
     pub parked: Parked,
@@ -79,6 +81,7 @@ impl LogIndex {
             identity,
             batches,
             eviction_pending: Vec::new(),
+            needs_erasure: true,
             failure: None,
             closing: false,
             parked: Parked::No,
@@ -169,6 +172,7 @@ impl LogIndex {
         }
         self.batches
             .push_dead(RecordKind::Truncate, group, index, &[]);
+        self.needs_erasure = true;
         let cached_before = known.entries.cached_bytes();
         while let Some(pointer) = known.entries.pop_back_from(index) {
             self.batches.space.release(pointer);
@@ -195,6 +199,7 @@ impl LogIndex {
         let pointer = self
             .batches
             .push(RecordKind::Purge, group, up_to, &[&log_id]);
+        self.needs_erasure = true;
         let mark = Stored {
             value: (up_to, log_id),
             pointer,
@@ -261,6 +266,7 @@ impl LogIndex {
 
     pub(crate) fn remove(&mut self, group: u32) {
         self.batches.push_dead(RecordKind::Removed, group, 0, &[]);
+        self.needs_erasure = true;
         let removed = self.removed.entry(group).or_default();
         removed.generation += 1;
         self.batches

@@ -62,12 +62,17 @@ fn purged_entries_leave_every_file() {
         durable(|done| journal.group(7).purge(4, Bytes::new(), done)).unwrap();
         assert_eq!(holders(&data), ["chunks", "front", "log"]);
         let before = Model::read(&journal, &[1, 7]);
-        for _ in 0..2 {
-            assert!(journal.erase_dead_records().unwrap());
-            assert_eq!(holders(&data), [""; 0]);
-            journal.group(1).release(3);
-            assert_eq!(Model::read(&journal, &[1, 7]), before);
-        }
+        assert!(journal.erase_dead_records().unwrap());
+        assert_eq!(holders(&data), [""; 0]);
+        journal.group(1).release(3);
+        assert_eq!(Model::read(&journal, &[1, 7]), before);
+        let rounds = journal.statistics().rounds;
+        assert!(journal.erase_dead_records().unwrap());
+        assert_eq!(
+            journal.statistics().rounds,
+            rounds,
+            "nothing is left to erase"
+        );
         append_durably(&journal, 2, 0, 2, 5_000);
         journal.abandon();
         let journal = Journal::open(options).unwrap();
@@ -90,7 +95,10 @@ fn writes_during_erasures_survive_a_crash() {
         assert!(log.entries(first..next, usize::MAX).unwrap() == expected);
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                let results = [(); 3].map(|()| journal.erase_dead_records());
+                let results = [(); 3].map(|()| {
+                    durable(|done| journal.group(7).remove(done))?;
+                    journal.erase_dead_records()
+                });
                 is_done.store(true, Ordering::SeqCst);
                 assert!(results.into_iter().all(Result::unwrap));
             });

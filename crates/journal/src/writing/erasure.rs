@@ -12,8 +12,11 @@ use crate::index::Parked;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Has garbage collection move all live records into new batches, and then erases the old ones.
-/// Returns `false` if the store cannot do that now.
+/// Does nothing unless entries were dropped. Returns `false` if the store cannot do that now.
 pub(crate) fn erase(shared: &Shared) -> Result<bool, JournalError> {
+    if !std::mem::take(&mut shared.log_index.lock().needs_erasure) {
+        return Ok(true);
+    }
     let first = shared.with_store(|store| {
         let mut log_index = shared.log_index.lock();
         log_index.check_open()?;
@@ -41,5 +44,6 @@ pub(crate) fn erase(shared: &Shared) -> Result<bool, JournalError> {
     {
         shared.fail(error);
     }
+    shared.log_index.lock().needs_erasure |= !matches!(erased, Ok(true));
     erased
 }

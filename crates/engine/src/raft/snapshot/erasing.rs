@@ -14,6 +14,9 @@ impl Replica {
     /// Whether this replica has applied the entries up to `index` that its log still has, and each
     /// of its responsive followers has stored them.
     pub(crate) fn is_ready_to_erase(&self, index: u64) -> bool {
+        if !self.applies() {
+            return true;
+        }
         let index = index.min(self.log.state().next_index.saturating_sub(1));
         let mut replicated = BTreeMap::new();
         self.notify(|listener| replicated = listener.replicated());
@@ -41,6 +44,13 @@ impl Replica {
         last
     }
 
+    /// Lets the next snapshots be incremental again, after an erasure has failed.
+    pub(crate) fn abandon_erasure(&self) {
+        for shard in self.all_shards() {
+            shard.chain.awaits_rewrite.store(false, Ordering::SeqCst);
+        }
+    }
+
     /// Discards a partly received snapshot that the replica has overtaken.
     pub(crate) async fn discard_obsolete_download(&self) {
         let applied = self.applied_index.load(Ordering::SeqCst);
@@ -56,7 +66,6 @@ impl Replica {
     /// Whether a snapshot could cover the whole log now.
     pub(crate) fn can_erase(&self) -> bool {
         !self.stop.load(Ordering::SeqCst)
-            && self.applies()
             && self.snapshots.backoff.active_until().is_none()
             && self.all_shards().iter().all(|it| self.is_intact(it))
     }
