@@ -154,7 +154,10 @@ it("a process that restarts all the time erases incremental snapshots, and then 
   const { logger, next } = passCounter();
   const idle = await open({ ...OFTEN, logger });
   await next(4);
-  const written = () => filesIn(dataDir).filter((it) => it !== stamp).map((it) => [it, statSync(it).mtimeMs]);
+  const written = () =>
+    filesIn(dataDir)
+      .filter((it) => it !== stamp)
+      .map((it) => [it, statSync(it).mtimeMs]);
   const files = written();
   await next(3);
   expect(written()).toEqual(files);

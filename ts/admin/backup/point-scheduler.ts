@@ -56,7 +56,9 @@ export interface PointSchedulerPorts {
   /** Whether this member can write points, and no other would once it has ended. */
   isOnlyWriter(): boolean;
   /** Writes a point after those in `record`. */
-  write(options: Omit<PointOptions, "keepMs"> & { readonly signal: AbortSignal }): Promise<PointResult>;
+  write(
+    options: Omit<PointOptions, "keepMs"> & { readonly signal: AbortSignal },
+  ): Promise<PointResult>;
   expire(signal: AbortSignal): Promise<void>;
   warn(error: RaftKVError): void;
   info(message: string): void;

@@ -6,11 +6,11 @@ import { asError } from "../../calls/call.ts";
 import { sendResults } from "../../calls/rpc/large-calls.ts";
 import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
 import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
+import { ID_RETIREMENT_LEVEL } from "../../cluster/placement/feature-level.ts";
 import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
 import { DecodeLimiter } from "../../shard/read-cache/key-lookup.ts";
-import { ID_RETIREMENT_LEVEL } from "../../cluster/placement/feature-level.ts";
 import type { Core } from "../core/core.ts";
 
 /** The node services that a group's leader needs to run commands. */

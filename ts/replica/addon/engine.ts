@@ -5,9 +5,8 @@
 import { randomBytes } from "node:crypto";
 import { isMainThread } from "node:worker_threads";
 import { RaftKVError } from "../../base/errors.ts";
-import { ERASE_WITHIN_MS } from "../../base/limits.ts";
 import { scheduler } from "../../base/flow/scheduler.ts";
-import { DRAIN_BYTES_MAX, isClientNode } from "../../base/limits.ts";
+import { DRAIN_BYTES_MAX, ERASE_WITHIN_MS, isClientNode } from "../../base/limits.ts";
 import { type Binding, loadBinding } from "./binding.ts";
 import { EventDelivery } from "./delivery.ts";
 import type {

@@ -26,12 +26,12 @@ import { Intake } from "./intake/intake.ts";
 import type { LeaderContext } from "./leader-context.ts";
 import { readHolders } from "./read/listing.ts";
 import { ScanExpiry } from "./read/scan-expiry.ts";
+import { ResultExpiry } from "./result-expiry.ts";
 import { ShardClock } from "./shard-clock.ts";
 import type { Pause } from "./transactions/pauses.ts";
 import { ShardTransactions } from "./transactions/shard-transactions.ts";
 import { UniqueTerms } from "./unique/unique-terms.ts";
 import { BulkOperations } from "./write/bulk-operations.ts";
-import { ResultExpiry } from "./result-expiry.ts";
 import { KeyQueues } from "./write/key-queues.ts";
 import { KeyRewriter } from "./write/key-rewriter.ts";
 import { PutGate } from "./write/put-gate.ts";
@@ -170,7 +170,13 @@ export class Leadership {
     this.queryExpiry = new QueryExpiry(dueKeys);
     this.alarms = new AlarmDispatcher(dueKeys);
     const resume = (work: () => void) => this.runOutsideEvent(work);
-    this.resultExpiry = new ResultExpiry({ engine, group, erasure: context.erasure, queues, resume });
+    this.resultExpiry = new ResultExpiry({
+      engine,
+      group,
+      erasure: context.erasure,
+      queues,
+      resume,
+    });
     this.scanExpiry = new ScanExpiry({
       engine,
       group,

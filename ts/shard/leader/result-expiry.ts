@@ -67,7 +67,10 @@ export class ResultExpiry {
       this.releaseResults(Infinity);
     };
     this.stop();
-    this.timer = setTimeout(() => context.engine.isEnding || context.resume(sweep), delayMs).unref();
+    this.timer = setTimeout(
+      () => context.engine.isEnding || context.resume(sweep),
+      delayMs,
+    ).unref();
   }
 
   private retireIds(): void {

@@ -12,9 +12,9 @@ import type {
 } from "../protocol/transaction-messages.ts";
 import type { Finding, TermInsertion } from "../protocol/unique-terms.ts";
 import type { DecodeLimiter } from "../read-cache/key-lookup.ts";
+import type { ErasureSettings } from "./result-expiry.ts";
 import type { LoadedValues } from "./transactions/loaded-values.ts";
 import type { CheckWindow } from "./unique/check-window.ts";
-import type { ErasureSettings } from "./result-expiry.ts";
 import type { IdAdmission } from "./write/shard-ids.ts";
 
 /** The node's holding area for payloads that are too large for one message. */

@@ -1,8 +1,8 @@
 /** `raft-kv drop-keyspace` */
 import type { DroppedKeyspace } from "../../../admin/operations/drop-keyspace.ts";
 import { type CliCommand, EXIT } from "../command.ts";
-import { count } from "../format.ts";
 import { withOutcome } from "../connection.ts";
+import { count } from "../format.ts";
 
 export const dropKeyspace: CliCommand = {
   name: "drop-keyspace",
