@@ -88,7 +88,7 @@ const OPTIONS = {
   nodeProbationPeriod: 0,
 };
 /** Snapshots are rewritten and the log's files replaced during the faults. */
-const SHOP_OPTIONS = { eraseWithin: 10_000 };
+const SHOP_OPTIONS = { eraseWithin: 30_000 };
 /** How long a fault lasts, in milliseconds. */
 const LASTS = { least: 300, most: 3_000 };
 /** How long recovery may take after a fault is healed. */
