@@ -6,6 +6,7 @@ import { asError } from "../../calls/call.ts";
 import { sendResults } from "../../calls/rpc/large-calls.ts";
 import { sendEntryNotification } from "../../calls/watch/entry-notification.ts";
 import type { HostedGroup } from "../../cluster/groups/descriptor.ts";
+import { ID_RETIREMENT_LEVEL } from "../../cluster/placement/feature-level.ts";
 import { reportCallbackFailure } from "../../config/logging/hook-failures.ts";
 import { CacheEvictor } from "../../shard/cache/key-cache.ts";
 import type { ShardContext } from "../../shard/leader/shard-context.ts";
@@ -52,6 +53,10 @@ export function createNodeContext(
     spool: core.spool,
     transactionPeers: core.transactionRouter,
     idBudget: core.idBudget,
+    erasure: {
+      withinMs: core.settings.eraseWithin,
+      canRetireIds: () => core.features.isEnabled(ID_RETIREMENT_LEVEL),
+    },
     decodeLimiter: decodeLimiterOf(core),
     sendResults: (to, results) => sendResults(core.calls, to, results),
     notifyChanged: (to, keyspace, hashes) => waitsOf(to).notify(to, keyspace, hashes),

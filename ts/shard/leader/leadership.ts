@@ -26,6 +26,7 @@ import { Intake } from "./intake/intake.ts";
 import type { LeaderContext } from "./leader-context.ts";
 import { readHolders } from "./read/listing.ts";
 import { ScanExpiry } from "./read/scan-expiry.ts";
+import { ResultExpiry } from "./result-expiry.ts";
 import { ShardClock } from "./shard-clock.ts";
 import type { Pause } from "./transactions/pauses.ts";
 import { ShardTransactions } from "./transactions/shard-transactions.ts";
@@ -49,6 +50,7 @@ export class Leadership {
   readonly scanner: ExpiryScanner;
   readonly queryExpiry: QueryExpiry;
   readonly scanExpiry: ScanExpiry;
+  private readonly resultExpiry: ResultExpiry;
   readonly transactions: ShardTransactions;
   readonly puts: PutGate;
   readonly unique: UniqueTerms;
@@ -167,6 +169,14 @@ export class Leadership {
     const dueKeys = { shard, keys, heap: context.heap, queues, bulk, clock, flush };
     this.queryExpiry = new QueryExpiry(dueKeys);
     this.alarms = new AlarmDispatcher(dueKeys);
+    const resume = (work: () => void) => this.runOutsideEvent(work);
+    this.resultExpiry = new ResultExpiry({
+      engine,
+      group,
+      erasure: context.erasure,
+      queues,
+      resume,
+    });
     this.scanExpiry = new ScanExpiry({
       engine,
       group,
@@ -429,6 +439,7 @@ export class Leadership {
     this.clock.lead(this.queues.inFlight.hasUnanswered);
     if (!this.context.onlyTransfers) this.scanner.start();
     this.queues.ids.start();
+    this.resultExpiry.start();
     this.transactions.begin();
     this.coverage.reset(true);
     this.puts.update();
@@ -578,6 +589,7 @@ export class Leadership {
     this.alarms.clear();
     this.scanner.stop();
     this.queues.ids.stop();
+    this.resultExpiry.stop();
     this.puts.close();
     this.transactions.stop();
     this.transactions.reset();
@@ -595,6 +607,7 @@ export class Leadership {
     this.coverage.reset(false);
     this.queues.hookQueue.stop();
     this.queues.ids.stop();
+    this.resultExpiry.stop();
     this.scanner.stop();
     this.transactions.stop();
     this.giveUp(this.queues.busy());
