@@ -1,5 +1,6 @@
 /** The admin layer's dependencies. */
 
+import type { StreamsMonitor } from "./streams/monitor.ts";
 import type { KeyspaceDescription } from "../backup/ports.ts";
 import type { Key } from "../base/codec/key.ts";
 import type { KeyPrefix } from "../base/codec/key-prefix.ts";
@@ -86,6 +87,8 @@ export interface AdminPorts {
   readonly shardIds: ShardIdCalls;
   readonly spool: Spool;
   readonly schedules: ScheduleReads;
+  /** Absent from the ports that a node uses for its own work. */
+  readonly streams?: StreamsMonitor;
   readonly indexes: IndexPorts;
   /** This node's configuration warnings. */
   readonly warnings: readonly string[];

@@ -1,4 +1,5 @@
 /** Result types of `RaftFleet.admin`. All are JSON-serializable. */
+import type { StreamsView } from "./streams/types.ts";
 import type { IndexField } from "../base/indexes/fields.ts";
 
 /** Any JSON value. */
@@ -91,6 +92,8 @@ export interface StatusView {
   readonly busyShards: readonly BusyShardView[];
   /** Failing schedules are application errors and do not affect `healthy`. */
   readonly schedules: SchedulesView;
+  /** The lag of consumers, for each keyspace of streams if there is any. It does not affect `healthy`. */
+  readonly streams?: readonly StreamsView[] | undefined;
   /** Pending calls of retried hooks, by keyspace or group. Zero counts are omitted. */
   readonly hookCallsWaiting: Readonly<Record<string, number>>;
   /** The progress, from 0 to 1, of each keyspace whose ordered index is being built. */

@@ -3,6 +3,7 @@ export type { AdminFunctions } from "../admin/admin.ts";
 export type { KeysOptions } from "../admin/operations/data.ts";
 export type { DrainOptions } from "../admin/operations/maintenance.ts";
 export type { GroupWithoutLeader, MemberState } from "../admin/reports/group-survey.ts";
+export type { ConsumerStatus, StreamsStatus, StreamsView } from "../admin/streams/types.ts";
 export type * from "../admin/types.ts";
 export type { RestorePoint } from "../backup/points/catalog.ts";
 export type * from "../backup/types.ts";

@@ -6,6 +6,8 @@ import type { Route } from "../admin/http/route.ts";
 import { AdminServer } from "../admin/http/server.ts";
 import { QueueMonitor, type QueuePorts } from "../admin/queues/monitor.ts";
 import type { ManagedQueue } from "../admin/queues/ports.ts";
+import { type ManagedStreams, StreamsMonitor } from "../admin/streams/monitor.ts";
+import type { StreamsPorts } from "../admin/http/streams.ts";
 import { openStorage } from "../backup/storage/open.ts";
 import { RaftKVError } from "../base/errors.ts";
 import { pause } from "../base/flow/deadline.ts";
@@ -63,7 +65,7 @@ import {
   dashboardServerRoutes,
 } from "./wiring/admin-routes.ts";
 import { dashboardSource } from "./wiring/dashboard-source.ts";
-import { queueSource } from "./wiring/queue-source.ts";
+import { partSource, QUEUE_KIND, STREAMS_KIND } from "./wiring/queue-source.ts";
 
 /** Poll interval while a leaving node waits for its calls in flight. */
 const PENDING_CALLS_POLL_MS = 5;
@@ -107,6 +109,7 @@ export function adminFunctions(member: () => NodeLifecycle): AdminFunctions {
 export interface Parts {
   readonly builtIns: BuiltInModules;
   openQueue(lifecycle: NodeLifecycle, name: string): ManagedQueue;
+  openStreams(lifecycle: NodeLifecycle, name: string): ManagedStreams;
 }
 
 /**
@@ -127,6 +130,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** Called with each newly opened core, before it has shards. */
   onJoined: ((gateway: Gateway) => void) | undefined;
   private readonly queues: QueueMonitor;
+  private readonly streams: StreamsMonitor;
   private readonly owner: NodeLifecycle | undefined;
   private readonly openEngine: EngineOpener;
   private options: NodeOptions;
@@ -159,7 +163,9 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.activatedSettings = owner?.activatedSettings;
     const active = () => (this.state.name === "active" ? this.state.active : undefined);
     const openQueue = (name: string) => parts.openQueue(this, name);
-    this.queues = new QueueMonitor(queueSource(() => active()?.keyspaces, openQueue));
+    this.queues = new QueueMonitor(partSource(QUEUE_KIND, () => active()?.keyspaces, openQueue));
+    const openStreams = (name: string) => parts.openStreams(this, name);
+    this.streams = new StreamsMonitor(partSource(STREAMS_KIND, () => active()?.keyspaces, openStreams));
     this.dashboard = new Dashboard(dashboardSource(active, this.events, () => this.adminPorts()));
     this.options = options;
     this.openEngine = open;
@@ -319,10 +325,10 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   }
 
   /** The admin ports of the active node. @throws `NOT_ACTIVE` */
-  adminPorts(): QueuePorts {
+  adminPorts(): QueuePorts & StreamsPorts {
     const { core, keyspaces } = this.active();
     const ports = new NodeAdminPorts(core, keyspaces, () => this.service());
-    return Object.assign(ports, { queues: this.queues });
+    return Object.assign(ports, { queues: this.queues, streams: this.streams });
   }
 
   /** Starts the keyspace service. Repeated calls share one start. */
@@ -362,9 +368,9 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** The active node's metrics. @throws `NOT_ACTIVE` */
   async metrics(options: MetricsOptions = {}): Promise<string> {
     checkOptions(options, ["shards"], "option of metrics");
-    const queues = await this.queues.read(METRICS_QUEUE_WAIT_MS);
+    const [queues, streams] = await Promise.all([this.queues.read(METRICS_QUEUE_WAIT_MS), this.streams.read(METRICS_QUEUE_WAIT_MS)]);
     const { core, keyspaces } = this.active();
-    return nodeMetrics(core, keyspaces, queues, options);
+    return nodeMetrics(core, keyspaces, queues, streams, options);
   }
 
   /** Readiness in any lifecycle state. */

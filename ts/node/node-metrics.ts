@@ -1,6 +1,7 @@
 /** A node's Prometheus metrics: calls, engine, cluster and shards. A client has only the calls. */
 
 import type { QueueReading } from "../admin/queues/monitor.ts";
+import type { StreamsView } from "../admin/streams/types.ts";
 import { raftGroupName } from "../admin/sharing.ts";
 import { workflowKind } from "../admin/status/overview.ts";
 import {
@@ -45,6 +46,7 @@ export function nodeMetrics(
   core: Core,
   keyspaces: LocalKeyspaces,
   queues: readonly QueueReading[],
+  streams: readonly StreamsView[],
   { shards = false }: MetricsOptions = {},
 ): string {
   const out = new Exposition();
@@ -60,6 +62,7 @@ export function nodeMetrics(
   restorePoints(out, core);
   if (keyspaces.directory !== undefined) directory(out, keyspaces.directory, shards);
   if (queues.length > 0) jobs(out, queues);
+  if (streams.length > 0) consumers(out, streams);
   eventLoop(out);
   return out.text();
 }
@@ -525,6 +528,25 @@ function jobs(out: Exposition, queues: readonly QueueReading[]): void {
     "Time since this node read the queue's status.",
     known.map(({ keyspace, ageMs }) => [{ keyspace }, Math.round(ageMs) / 1000]),
   );
+}
+
+const CONSUMER_GAUGES = [
+  ["stream_consumer_lag", "lag", "Entries that the consumer has yet to process"],
+  ["stream_consumer_failing_streams", "streamsFailing", "Streams on which its handler is failing"],
+] as const;
+
+function consumers(out: Exposition, streams: readonly StreamsView[]): void {
+  out.gauge(
+    "streams_up",
+    "1 if this node could read the status of the streams.",
+    streams.map(({ keyspace, status }) => [{ keyspace }, Number(status !== null)]),
+  );
+  for (const [name, field, what] of CONSUMER_GAUGES) {
+    const samples = streams.flatMap(({ keyspace, status }) =>
+      (status?.consumers ?? []).map((it): Sample => [{ keyspace, consumer: it.name }, it[field]]),
+    );
+    out.gauge(name, `${what} ${CLUSTER_WIDE}.`, samples);
+  }
 }
 
 function eventLoop(out: Exposition): void {

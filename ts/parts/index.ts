@@ -15,3 +15,4 @@ export {
   Sessions,
   type SessionsOptions,
 } from "./sessions.ts";
+export * from "./streams/streams.ts";

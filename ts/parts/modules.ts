@@ -14,6 +14,7 @@ import { limitModule } from "./rate-limit/module.ts";
 import { throttlerModule } from "./rate-limit/throttler-module.ts";
 import { sessionsModule } from "./sessions-module.ts";
 import { storeModule } from "./store/module.ts";
+import { streamsModule } from "./streams/module.ts";
 import { valuesModule } from "./values-module.ts";
 
 /** Members run these for clients. Each `kind` is stored in the directory, and must not change. */
@@ -32,5 +33,6 @@ export const PART_MODULES = [
   throttlerModule,
   sessionsModule,
   storeModule,
+  streamsModule,
   valuesModule,
 ] as readonly ValuePerKey[];

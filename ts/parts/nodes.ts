@@ -10,6 +10,8 @@ import { PART_MODULES } from "./modules.ts";
 import { queueAdmin } from "./queue/admin.ts";
 import type { QueueKey } from "./queue/archive/keys.ts";
 import type { QueueCommand, QueueQuery } from "./queue/module.ts";
+import { StreamsAdmin } from "./streams/admin.ts";
+import { StreamsConnection } from "./streams/connection.ts";
 
 /** The parts of this package. */
 export const PARTS: Parts = {
@@ -18,6 +20,10 @@ export const PARTS: Parts = {
     queueAdmin(
       new RaftKVFunctions(lifecycle),
       new AdminKeyspace<QueueKey, QueueCommand, QueueQuery>(name, lifecycle),
+    ),
+  openStreams: (lifecycle, name) =>
+    new StreamsAdmin(
+      new StreamsConnection(new RaftKVFunctions(lifecycle), new AdminKeyspace(name, lifecycle)),
     ),
 };
 

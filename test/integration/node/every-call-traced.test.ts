@@ -80,7 +80,7 @@ it("keyspaces and transactions", async () => {
     ...{ delayClose: "sends nothing", beforeClose: "sends nothing" },
     ...{ logWarning: "@internal", planCall: "@internal", hasKnownShards: "@internal" },
     ...{ afterShardLookup: "@internal", findFor: "@internal", traceWrite: "@internal" },
-    ...{ waitInBackground: "@internal" },
+    ...{ waitInBackground: "@internal", defers: "@internal" },
   });
   const setup = "setup or metadata";
   const index = space.index("owner");
@@ -288,6 +288,20 @@ const PARTS: Record<Opener, (options: Pick<parts.PartOptions, "kv">) => Promise<
       destroy: (id) => sessions.destroy(id),
       clear: () => sessions.clear(),
       beforeClose: "sends nothing",
+    });
+  },
+  async openStreams(options) {
+    const streams = await parts.openStreams("part", options);
+    await expectSpans(streams, {
+      append: (entry) => streams.append("shared", entry),
+      read: () => streams.read("shared"),
+      info: () => streams.info("shared"),
+      names: () => streams.names(),
+      status: () => streams.status(),
+      remove: (stream) => streams.remove(stream),
+      removeConsumer: (name) => streams.removeConsumer(name),
+      consume: "a stream",
+      ...{ appendCommand: "sends nothing", hook: "sends nothing" },
     });
   },
 };

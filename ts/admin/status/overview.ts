@@ -88,13 +88,21 @@ export interface Overview {
 /** Decisions of the automatic policy that the status lists. */
 const DECISIONS_SHOWN_MAX = 10;
 
+/** The status waits this long for the lag of consumers, which needs leaders. */
+const STREAMS_WAIT_MS = 1_000;
+
 /** How long a poll reuses the previous `Inspection`. */
 const INSPECTION_INTERVAL_MS = 5_000;
 
 /** Summarises the cluster's health. */
 export async function status(ports: AdminPorts): Promise<StatusView> {
   const found = survey(ports);
-  return overviewOf(ports, ...(await Promise.all([found, inspect(ports, found)]))).status;
+  const [surveyed, inspection, streams = []] = await Promise.all([
+    found,
+    inspect(ports, found),
+    ports.streams?.read(STREAMS_WAIT_MS),
+  ]);
+  return { ...overviewOf(ports, surveyed, inspection).status, ...(streams.length > 0 && { streams }) };
 }
 
 /**

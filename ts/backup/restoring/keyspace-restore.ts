@@ -165,6 +165,10 @@ function conflict(into: TargetKeyspace, example: string, hasWritten: boolean): R
     const message = `the consensus group ${group} has a different state than in the backup. ${state}; leave the group out, or overwrite it`;
     return new RaftKVError("RESTORE_CONFLICT", message, { group, outcome });
   }
+  if (into.kind === "streams") {
+    const message = `the streams ${keyspace} have changed since the backup, and can only be replaced as a whole. ${state}; select only the other keyspaces to keep their entries, or use exact, which deletes those appended since`;
+    return new RaftKVError("RESTORE_CONFLICT", message, { keyspace, outcome });
+  }
   const message = into.needsMarks
     ? `the queue ${keyspace} has changed since the backup, and can only be replaced as a whole. ${state}; select only the other keyspaces to keep its jobs, or use exact, which deletes those added since`
     : `the key ${example} of keyspace ${keyspace} has a different value than in the backup. ${state}; restore into an empty keyspace, or overwrite such keys`;

@@ -36,6 +36,8 @@ const PARTS: Readonly<Record<string, PartRule>> = {
   "the cache of Next.js": CACHE,
   // Its jobs share keys, so the saved ones cannot be written without deleting the newer ones.
   "a queue": { overwrittenBy: "exact" },
+  // A stream's head and segments must be from the same moment.
+  streams: { overwrittenBy: "exact" },
   schedules: {
     overwrittenBy: "nothing",
     reason: "schedules that are in use keep their timing and their runs",

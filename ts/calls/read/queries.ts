@@ -234,21 +234,53 @@ export class Queries {
     const { group, hash, fingerprint } = found;
     const { waits } = this.reads;
     const { scope, wake } = round;
-    const subscription = { waiting: waits.node, ...(scope && { scope }) };
+    const subscription = { waiting: waits.node, ...(scope && scope !== "shards" && { scope }) };
     const read = { ...subscription, ...shardRead.answer(key, hash, fingerprint, argument) };
     this.asked++;
     const unlisten = waits.listen(this.keyspace.name, scope === "keyspace" ? ANY_HASH : hash, wake);
     round.unlisten = unlisten;
     if (scope === undefined) return this.queryLeader(hash, encodeQuery(read), call, group);
+    return this.subscribe(hash, encodeQuery(read), group, call, round);
+  }
+
+  /** Subscribes to the next change in any of these shards. One that has other hashes wakes it at once. */
+  async awaitingShards(
+    shards: readonly { readonly start: number; readonly end: number }[],
+    call: CallSettings,
+    round: WaitRound,
+  ): Promise<undefined> {
+    const { waits } = this.reads;
+    const absence = this.keyspace.absence();
+    if (shards.length === 0) throw absence ?? callError("NO_LEADER", "not applied", this.target);
+    round.unlisten = waits.listen(this.keyspace.name, ANY_HASH, round.wake);
+    this.asked += shards.length;
+    const subscriptions = shards.map(({ start, end }) => {
+      const scope = { waiting: waits.node, scope: "keyspace", scopeEnd: end } as const;
+      const read = encodeQuery({ ...scope, ...shardRead.answer(0, start, 0, null) });
+      return this.subscribe(start, read, this.groupOf(start), call, round);
+    });
+    // The round must not end while a subscription can still add to its cleanup.
+    await Promise.allSettled(subscriptions);
+    await Promise.all(subscriptions);
+  }
+
+  private subscribe(
+    hash: number,
+    read: ReturnType<typeof encodeQuery>,
+    group: number | null,
+    call: CallSettings,
+    round: WaitRound,
+  ): Promise<unknown> {
     this.slowPathCount++;
     const attempts = new ReadAttempts();
-    const answer = this.follow(attempts, hash, encodeQuery(read), call, group);
+    const answer = this.follow(attempts, hash, read, call, group);
     return this.counted(answer, attempts, call).then((result) => {
       if (attempts.answeredBy === 0) return result;
       // A leader whose event loop is blocked cannot say that it has been replaced.
-      const unwatch = waits.onceSilent(attempts.answeredBy, wake);
+      const unwatch = this.reads.waits.onceSilent(attempts.answeredBy, round.wake);
+      const { unlisten } = round;
       round.unlisten = () => {
-        unlisten();
+        unlisten?.();
         unwatch();
       };
       return result;

@@ -32,9 +32,10 @@ export interface WaitPlan<Answer> {
 
 /**
  * The changes that wake a background wait. In a keyspace of several shards, `"keyspace"` wakes it
- * after every query, so its `afterQuery` must pause.
+ * after every query, so its `afterQuery` must pause. `"shards"` subscribes to each shard instead, and
+ * has no answer.
  */
-export type WaitScope = "key" | "keyspace";
+export type WaitScope = "key" | "keyspace" | "shards";
 
 /** A wait that relies on notifications, so that it costs nothing while nothing changes. */
 export interface BackgroundWait<Answer>

@@ -86,7 +86,8 @@ function destination(name: string, value: unknown): string {
   }
 }
 
-function duration(
+/** Parses milliseconds, or text such as "7d". @throws `INVALID_OPTION` */
+export function duration(
   name: string,
   value: unknown,
   leastMs: number,

@@ -181,7 +181,7 @@ function checkHook(subject: string, hook: unknown, names: readonly string[]): vo
   const wrong = members.findIndex((member) => member !== undefined && typeof member !== "function");
   if (wrong >= 0)
     throw invalidModule(subject, names, lacks(names[wrong] as string, members[wrong]));
-  if (members.every((member) => member === undefined)) {
+  if (members.every((member) => member === undefined) && !("onChanges" in (hook as object))) {
     throw invalidModule(subject, names, "it has none of them");
   }
   warnOfTypos(subject, hook, [...names, "untilDone"]);

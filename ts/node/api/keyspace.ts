@@ -208,6 +208,7 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
   ): Promise<QueryRet | undefined> {
     const ask = (it: CallSettings) => {
       const local = this.resolver.find();
+      if (round.scope === "shards") return local.queries.awaitingShards(local.ranges, it, round);
       const answer = local.queries.awaiting(key, arg, it, round);
       return local.parsed("query", key, arg, answer) as Promise<QueryRet | undefined>;
     };
@@ -581,6 +582,11 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
       indexes: settings?.indexes,
       outputs: checks?.outputs,
     };
+  }
+
+  /** @internal Whether a transaction's callback can leave this command to the commit. */
+  defers(arg: unknown): boolean {
+    return this.resolver.findIfKnown()?.module?.isDeferred?.(arg) === true;
   }
 
   /** @internal Whether `planCall` can be used without `afterShardLookup`. */

@@ -332,6 +332,8 @@ export class Transaction {
 
   private call(keyspace: unknown, key: unknown, isCommand: boolean, arg: unknown): Promise<never> {
     try {
+      if (isCommand && keyspace instanceof Keyspace && keyspace.defers(arg))
+        return Promise.resolve(this.defer(keyspace, key as never, arg as never) as never);
       const call = this.run.capture((left) =>
         captureCall(this.host, keyspace, key, isCommand, arg, left),
       );

@@ -1,5 +1,6 @@
 /** Adapts a keyspace's leader hook to the shard observer interface. */
 
+import { hash } from "node:crypto";
 import {
   callGroupHook,
   type GroupEvent,
@@ -16,6 +17,7 @@ export class HookObserver implements ShardObserver, GroupEventListener {
   readonly hook: LeaderHook;
   readonly hookCallsInFlight: Map<unknown, Promise<unknown>>;
   readonly isHeld: boolean;
+  readonly stampSource: string | undefined;
   private readonly keyspace: string;
   private readonly shard: string;
   private readonly core: Core;
@@ -33,10 +35,12 @@ export class HookObserver implements ShardObserver, GroupEventListener {
     this.hookCallsInFlight = keyspace.hookCallsInFlight;
     this.shard = shard;
     this.core = core;
+    const source = `${core.fleet.clusterId} ${keyspace.number}`;
+    this.stampSource = hook.onChanges && hash("sha256", source, "base64").slice(0, 8);
   }
 
   get observesCommands(): boolean {
-    return this.hook.onCommandCommitted !== undefined;
+    return (this.hook.onCommandCommitted ?? this.hook.onChanges) !== undefined;
   }
 
   committed(
@@ -58,7 +62,7 @@ export class HookObserver implements ShardObserver, GroupEventListener {
   /** Defined only if the hook has `onValueExpired`. */
   get expired(): ShardObserver["expired"] {
     const { hook } = this;
-    if (hook.onValueExpired === undefined) return undefined;
+    if ((hook.onValueExpired ?? hook.onChanges) === undefined) return undefined;
     return (value, size, key) =>
       catchHookRejection(hook.onValueExpired?.(value, size, key), this.hookFailed);
   }
@@ -66,18 +70,30 @@ export class HookObserver implements ShardObserver, GroupEventListener {
   /** Defined only if the hook has `onAlarm`. */
   get alarmFired(): ShardObserver["alarmFired"] {
     const { hook } = this;
-    if (hook.onAlarm === undefined) return undefined;
+    if ((hook.onAlarm ?? hook.onChanges) === undefined) return undefined;
     return (...change) => catchHookRejection(hook.onAlarm?.(...change), this.hookFailed);
   }
 
   /** Defined only for `untilDone` hooks, which are retried until they succeed, and for held ones. */
   get effect(): ShardObserver["effect"] {
     const { hook } = this;
-    if (hook.untilDone !== true && !this.isHeld) return undefined;
+    if (hook.untilDone !== true && hook.onChanges === undefined && !this.isHeld) return undefined;
     return ({ before, sizeBefore, key, argument, ret, left, sizeAfter, hasEnded, alarm }) => {
       if (hasEnded) return hook.onValueExpired?.(before, sizeBefore, key);
       if (alarm !== null) return hook.onAlarm?.(before, sizeBefore, key, alarm, left, sizeAfter);
       return hook.onCommandCommitted?.(before, sizeBefore, key, argument, ret, left, sizeAfter);
+    };
+  }
+
+  /** Defined only if the hook has `onChanges`. */
+  get effects(): ShardObserver["effects"] {
+    const { hook, effect } = this;
+    if (hook.onChanges === undefined) return undefined;
+    return async (calls) => {
+      await hook.onChanges?.(
+        calls.map(({ key, before, left: after, stamp }) => ({ key, before, after, stamp })),
+      );
+      for (const call of calls) await effect?.(call);
     };
   }
 

@@ -106,6 +106,11 @@ export class LocalKeyspace implements KeyspaceReplica {
     if (registry.holdsLeases) this.queries.holdLeases(heapOf(core), this.followers);
   }
 
+  /** The hash ranges of its shards, as far as this process knows. */
+  get ranges(): KeyspaceEntry["shards"] {
+    return this.entry?.shards ?? [];
+  }
+
   get hasUniqueIndex(): boolean {
     return this.entry !== undefined && indexesOf(this.entry).indexes.some(({ unique }) => unique);
   }
@@ -276,7 +281,7 @@ function bindingOf({ module, hook, expiry }: BoundCode): Binding {
   const observesQueries = hook?.onQueryAnswered !== undefined;
   let version: string | undefined;
   return {
-    observesCommands: hook?.onCommandCommitted !== undefined,
+    observesCommands: (hook?.onCommandCommitted ?? hook?.onChanges) !== undefined,
     observesQueries,
     // On demand, because describing schemas takes time.
     get version() {

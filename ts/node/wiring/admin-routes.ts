@@ -13,6 +13,7 @@ import { indexRoutes } from "../../admin/http/indexes.ts";
 import { operationRoutes } from "../../admin/http/operations.ts";
 import { queueRoutes } from "../../admin/http/queues.ts";
 import type { Route } from "../../admin/http/route.ts";
+import { type StreamsPorts, streamsRoutes } from "../../admin/http/streams.ts";
 import type { QueuePorts } from "../../admin/queues/monitor.ts";
 import type { Gateway } from "../keyspaces/local-keyspaces.ts";
 import type { MetricsOptions } from "../node-metrics.ts";
@@ -24,7 +25,7 @@ export interface AdministeredNode {
   readonly admin: AdminFunctions;
   readonly dashboard: Dashboard;
   /** @throws `NOT_ACTIVE` */
-  adminPorts(): QueuePorts;
+  adminPorts(): QueuePorts & StreamsPorts;
   /** The active node. @throws `NOT_ACTIVE` */
   gateway(): Gateway;
   /** The active node's metrics. @throws `NOT_ACTIVE` */
@@ -50,6 +51,7 @@ export function adminRoutes(node: AdministeredNode): Route[] {
   return [
     ...operationRoutes(node.admin),
     ...queues,
+    ...streamsRoutes(() => node.adminPorts()),
     ...indexes,
     ...backup,
     ...health,

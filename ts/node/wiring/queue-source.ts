@@ -1,11 +1,12 @@
-/** Finds the cluster's job queues for the admin tools. */
-import type { ManagedQueue, QueueSource } from "../../admin/queues/ports.ts";
+/** Finds the keyspaces of a part, such as the job queues, for the admin tools. */
 import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { builtInIdOf } from "../keyspaces/built-in-modules.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
 
 /** The stored kind of the queue's module. */
 export const QUEUE_KIND = "a queue";
+/** The same for streams. */
+export const STREAMS_KIND = "streams";
 
 /** The kind of a keyspace's built-in module, or `null` if the application supplies the module. */
 export function builtInKindOf(
@@ -20,16 +21,17 @@ export function builtInKindOf(
 }
 
 /** `keyspaces` returns those of the active node, if there is one. */
-export function queueSource(
+export function partSource<Handle>(
+  kind: string,
   keyspaces: () => LocalKeyspaces | undefined,
-  open: (name: string) => ManagedQueue,
-): QueueSource {
+  open: (name: string) => Handle,
+): { names(): string[]; open(name: string): Handle } {
   return {
     names() {
       const local = keyspaces();
       if (local?.directory === undefined) return [];
       return [...local.directory.keyspaces.values()]
-        .filter((entry) => builtInKindOf(entry, local) === QUEUE_KIND)
+        .filter((entry) => builtInKindOf(entry, local) === kind)
         .map(({ name }) => name)
         .sort();
     },

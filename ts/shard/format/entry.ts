@@ -23,12 +23,14 @@ import {
   beginSized,
   endSized,
   readLong,
+  readSized,
   writeAmount,
   writeLong,
   writeOutcome,
   writeSized,
   writeSizedValue,
 } from "./fields.ts";
+import { withStamp } from "./hook-stamps.ts";
 import { writeNativeCertificate } from "./migration.ts";
 import { readVerdict, type Verdict } from "./transactions.ts";
 
@@ -92,7 +94,10 @@ let idle: EntryWriter | null = null;
 
 /** Encodes log entries, one at a time. */
 export class EntryWriter {
+  /** If set after `begin`, the entry's hook events get stamps with this source. */
+  stampSource: string | undefined;
   private readonly entry = new Writer(BUFFER_BYTES);
+  private now = 0;
 
   /** Borrows a writer until its entry is proposed. */
   static take(): EntryWriter {
@@ -114,6 +119,8 @@ export class EntryWriter {
   /** Starts an entry. `senders` must list each of its sessions exactly once. */
   begin(leader: number, now: number, senders: EntrySession[]): void {
     const { entry } = this;
+    this.stampSource = undefined;
+    this.now = now;
     entry.reset();
     writeByte(entry, FORMAT);
     writeLong(entry, leader);
@@ -238,6 +245,12 @@ export class EntryWriter {
 
   /** Adds a hook event for the preceding mutation, with its command's argument. */
   addHook(argument: Uint8Array): void {
+    const { stampSource: source, now } = this;
+    this.addSavedHook(source === undefined ? argument : withStamp(argument, source, now));
+  }
+
+  /** Like `addHook`, for an event from a backup, which keeps its stamp. */
+  addSavedHook(argument: Uint8Array): void {
     writeByte(this.entry, HOOK);
     writeSized(this.entry, argument);
   }
@@ -279,7 +292,16 @@ export class EntryWriter {
 
   /** Adds sections that are already encoded. */
   addSections(sections: Uint8Array): void {
-    writeBytes(this.entry, sections);
+    if (this.stampSource === undefined) {
+      writeBytes(this.entry, sections);
+      return;
+    }
+    for (const reader = new Reader(sections); reader.at < sections.length;) {
+      const start = reader.at;
+      const [kind, content] = [readVarint(reader), readSized(reader)];
+      if (kind === HOOK) this.addHook(content);
+      else writeBytes(this.entry, sections.subarray(start, reader.at));
+    }
   }
 
   /** Marks the hook events up to this log index as delivered. */

@@ -157,6 +157,8 @@ export interface ValuePerKey<
    * changes that in place, keeps it storable, and ignores its size, TTL, alarms and indexes.
    */
   readonly isReplayable?: ((argument: unknown) => boolean) | undefined;
+  /** @internal Recognizes a command without a result, which a transaction's callback defers. */
+  readonly isDeferred?: ((argument: unknown) => boolean) | undefined;
   /** @internal Recognizes a command that never changes its key. */
   readonly isCheck?: ((argument: unknown) => boolean) | undefined;
   /**
@@ -262,6 +264,22 @@ export type PlainModule<M> = M extends {
   : never;
 
 /**
+ * @internal Identifies a change, whichever leader or shard reports it. A key's stamps never go back
+ * in time, and those of one writer have growing numbers. `source` differs between keyspaces and
+ * clusters.
+ */
+export type ChangeStamp = readonly [source: string, time: number, writer: string, number: number];
+
+/** @internal What a command, an alarm or an expiry did to a key. */
+export interface StampedChange {
+  readonly key: unknown;
+  readonly before: unknown;
+  readonly after: unknown;
+  /** Absent if the leader that logged the change had a hook without `onChanges`. */
+  readonly stamp: ChangeStamp | undefined;
+}
+
+/**
  * Callbacks for side effects, which run only on a shard's leader.
  *
  * They may be async and do not delay the caller. An exception or rejection is emitted as a
@@ -289,6 +307,8 @@ export interface LeaderHook<
    * replicated, so each completes at least once, even after a failover.
    */
   readonly untilDone?: boolean | undefined;
+  /** @internal Gets consecutive changes of one key, before the other callbacks. Implies `untilDone`. */
+  onChanges?(changes: readonly StampedChange[]): Promise<void>;
   /**
    * Called after a command commits.
    *

@@ -1,3 +1,6 @@
+/** The interface through which a shard reports to a leader hook. */
+import type { ChangeStamp } from "./module.ts";
+
 /** A committed change, as delivered to a leader hook. */
 export interface HookCall {
   readonly key: unknown;
@@ -12,6 +15,7 @@ export interface HookCall {
   readonly hasEnded: boolean;
   /** The alarm that caused the change, if any. */
   readonly alarm: string | null;
+  readonly stamp?: ChangeStamp | undefined;
 }
 
 /** Receives a shard's events while this node leads it. It must not modify the shard. */
@@ -46,6 +50,10 @@ export interface ShardObserver {
    * command, expiry and alarm callbacks are not called; they only select the events to deliver.
    */
   readonly effect?: ((call: HookCall) => unknown) | undefined;
+  /** If present, it replaces `effect`, and gets consecutive events of one key. */
+  readonly effects?: ((calls: readonly HookCall[]) => unknown) | undefined;
+  /** If present, events are logged with a stamp that has this source. */
+  readonly stampSource?: string | undefined;
   /** Whether `effect` must not be called yet. The events stay pending for the next observer. */
   readonly isHeld?: boolean;
   /** This node's in-flight `effect` calls by key. Preserves order when a key changes shards. */

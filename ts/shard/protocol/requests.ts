@@ -397,6 +397,8 @@ export interface AnswerRead {
   readonly waiting?: number;
   /** Makes that a lasting subscription, to the key or to all keys of the keyspace. */
   readonly scope?: "key" | "keyspace";
+  /** With the scope `"keyspace"`: reads no key, and subscribes to the hashes from `hash` to this one. */
+  readonly scopeEnd?: number;
 }
 
 /** Reads a key's stored value without calling the module. */

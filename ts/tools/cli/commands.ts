@@ -24,6 +24,7 @@ import { schedules } from "./commands/schedules.ts";
 import { serve } from "./commands/serve.ts";
 import { shards } from "./commands/shards.ts";
 import { status } from "./commands/status.ts";
+import { streams } from "./commands/streams.ts";
 import { sysdump } from "./commands/sysdump.ts";
 import { top } from "./commands/top.ts";
 import { transferLeader } from "./commands/transfer-leader.ts";
@@ -34,7 +35,7 @@ export const COMMANDS_BY_SECTION: Readonly<Record<string, readonly CliCommand[]>
   Server: [serve],
   Monitoring: [status, nodes, groups, keyspaces, shards, schedules, top, dashboard, ca],
   Maintenance: [transferLeader, drain, safeToStop, finalizeUpgrade, split, merge],
-  Data: [keys, get, set, deleteKey, query, command, index, queue, exportData, importData],
+  Data: [keys, get, set, deleteKey, query, command, index, queue, streams, exportData, importData],
   "Backup and recovery": [backup, restorePoints, restore, abandonRestore, recover],
   Diagnostics: [verify, sysdump],
   "Getting started": [demo, init],

@@ -20,6 +20,7 @@ import { ChunkedValue } from "../../cache/chunked-value.ts";
 import { HookView } from "../../cache/hook-view.ts";
 import type { EntryWriter, ValueChunk } from "../../format/entry.ts";
 import { readAmount, readLong, readSized } from "../../format/fields.ts";
+import { readStamp } from "../../format/hook-stamps.ts";
 import { decodeStoredValue } from "../../module/alarms.ts";
 import type { HookCall, ShardObserver } from "../../module/observer.ts";
 import { HOOK_CALL_SIZE, writeBackupEntryHeader } from "../../protocol/entry-codec.ts";
@@ -150,10 +151,10 @@ export class HookEventPage {
 
   private readCall(r: Reader, key: unknown, skips: boolean): Omit<HookCall, "key"> {
     const encoded = readSized(r);
-    const hasEnded = encoded.length === 0;
     const isAlarm = encoded[0] === TAG.alarms;
     const rest = new Reader(encoded, isAlarm ? 1 : 0);
-    const argument = hasEnded || skips ? undefined : readValue(rest);
+    const argument = encoded.length === 0 || skips ? undefined : readValue(rest);
+    const { stamp, hasEnded = encoded.length === 0 } = (skips ? undefined : readStamp(rest)) ?? {};
     const alarm = isAlarm ? String(argument) : null;
     const hasResult = readVarint(r) === 1;
     let ret: unknown;
@@ -172,7 +173,7 @@ export class HookEventPage {
             ...readValueAndSize(r, skips || isRestored),
           ];
     if (isRestored) return this.readCall(rest, key, false);
-    return { argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm };
+    return { argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm, ...(stamp && { stamp }) };
   }
 
   private follow(key: unknown): [unknown, number, unknown, number] {

@@ -55,6 +55,13 @@ function shouldPreload(last: QueuedEvent | undefined): boolean {
   return last === undefined || (last.call !== null && last.failures === 0);
 }
 
+/** An event, and those after it on its key that are in memory. */
+function loadedFrom(first: QueuedEvent): QueuedEvent[] {
+  const events: QueuedEvent[] = [];
+  for (let each: QueuedEvent | null = first; each?.call; each = each.next) events.push(each);
+  return events;
+}
+
 /**
  * Calls a hook until it succeeds, in log order per key and with backoff. Pending events are
  * replicated state. Only a window of them is held in memory, excluding keys whose calls are
@@ -296,7 +303,10 @@ export class HookRetryQueue {
     const observer = this.context.observer();
     // The events stay pending until such a hook is registered again.
     if (observer?.effect === undefined) return this.stop();
-    const calling = (async () => observer.effect?.(call))();
+    const { effects } = observer;
+    const events = effects === undefined ? [event] : loadedFrom(event);
+    const calling = (async () =>
+      effects ? effects(events.map((it) => it.call as HookEvent)) : observer.effect?.(call))();
     calls.set(identity, calling);
     try {
       await calling;
@@ -309,12 +319,15 @@ export class HookRetryQueue {
     }
     if (epoch !== this.epoch) return;
     this.running--;
-    this.open--;
+    this.open -= events.length;
     if (event.failures > 0) this.failing--;
-    this.release(event);
-    event.isDone = true;
-    if (event.next === null) this.byKey.delete(identity);
-    else this.ready.push(event.next);
+    for (const each of events) {
+      this.release(each);
+      each.isDone = true;
+    }
+    const { next } = events.at(-1) as QueuedEvent;
+    if (next === null) this.byKey.delete(identity);
+    else this.ready.push(next);
     this.advance();
   }
 

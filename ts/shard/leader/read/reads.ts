@@ -368,6 +368,10 @@ function readOne(
   read: AnswerRead | ValueRead,
   waits: boolean,
 ): unknown {
+  if (read.type !== "value" && read.scopeEnd !== undefined && read.waiting !== undefined) {
+    subscribe(shard, read, read.waiting);
+    return shard.answerMissing();
+  }
   const { key, hash, fingerprint } = read;
   writer.reset();
   writeKey(writer, key);
@@ -389,11 +393,12 @@ function readOne(
   return entry === undefined ? shard.answerMissing() : shard.answer(entry, read.argument, false);
 }
 
-function subscribe(shard: ReadShard, { hash, scope }: AnswerRead, node: number): void {
+function subscribe(shard: ReadShard, { hash, scope, scopeEnd }: AnswerRead, node: number): void {
   const { subscriptions } = shard;
   subscriptions.note(scope === "keyspace" ? ANY_HASH : hash, node, scope !== undefined);
   // The keys of other shards may change at any time.
-  const isPartial = scope === "keyspace" && !(shard.owns(0) && shard.owns(HASH_END - 1));
+  const [start, end] = scopeEnd === undefined ? [0, HASH_END] : [hash, scopeEnd];
+  const isPartial = scope === "keyspace" && !(shard.owns(start) && shard.owns(end - 1));
   if (isPartial) subscriptions.fire(ANY_HASH);
 }
 

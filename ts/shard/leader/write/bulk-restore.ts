@@ -95,7 +95,7 @@ function addHookCalls(
     keep(writer, first, [call]);
     for (const image of calls) {
       keep(writer, image, []);
-      writer.addHook(image.value as Uint8Array);
+      writer.addSavedHook(image.value as Uint8Array);
     }
   };
   const onResult = (effect: unknown) => {

@@ -730,6 +730,7 @@ export class KeyQueues {
     const { engine, group, node, time } = this.context;
     const writer = EntryWriter.take();
     const first = this.sessions.begin(writer, node, time.now) + this.mark.addTo(writer);
+    writer.stampSource = this.context.observer()?.stampSource;
     let end = from;
     while (end < parts.length && (end === from || writer.length < bytesMax)) {
       const part = parts[end++] as CachedKey | ControlSection;

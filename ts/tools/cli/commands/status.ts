@@ -23,6 +23,7 @@ import { type CliCommand, EXIT } from "../command.ts";
 import type { Connection } from "../connection.ts";
 import { bytes, compact, count, duration, pluralize, shortName, storedBytes } from "../format.ts";
 import type { Column, Line, Screen } from "../screen.ts";
+import { printStreams } from "./streams.ts";
 
 /** The clients that the text lists. */
 const CLIENT_ROWS_MAX = 10;
@@ -117,6 +118,10 @@ export const status: CliCommand = {
       screen.line(screen.paint(`${at.slice(0, 19)}Z `, "dim"), text);
     }
     printSchedules(screen, view.schedules);
+    if (view.streams !== undefined) {
+      screen.line();
+      printStreams(screen, view.streams);
+    }
     return code;
   },
 };
