@@ -12,13 +12,14 @@ import { registers } from "./contenders/raft-kv.ts";
 import { counter, forEachGroup, groupNames } from "./idle-groups.ts";
 import { type LargeStep, runLargeStep } from "./large-node.ts";
 import { runSlowStep, type SlowStep } from "./slow-node.ts";
+import { openStreamsShop } from "./streams-shop.ts";
 
 /** A request from the parent process. */
 export interface MemberRequest {
   readonly id: number;
   readonly call:
     | ("activate" | "deactivate" | "open" | "run" | "cpu" | "memory" | "ready")
-    | ("bindGroups" | "addGroups" | "useGroups" | "workQueues");
+    | ("bindGroups" | "addGroups" | "useGroups" | "workQueues" | "openStreams");
   /** The keyspaces to open. */
   readonly keyspaces?: readonly string[];
   /** The job queues to open. */
@@ -68,6 +69,7 @@ async function answer(request: MemberRequest): Promise<string> {
   if (call === "addGroups") await addGroups(names);
   if (call === "useGroups") await forEachGroup(names, (name) => node.fleet.command(name, 1));
   if (call === "workQueues") await workQueues(names);
+  if (call === "openStreams") await openStreamsShop(node.kv);
   if (callers !== undefined) return JSON.stringify(await runCallers(node, callers));
   if (large !== undefined) return JSON.stringify(await runLargeStep(node, large));
   if (slow !== undefined) return String(await runSlowStep(node, slow));

@@ -46,6 +46,7 @@ import { split } from "./workloads/split.ts";
 import { splits } from "./workloads/splits.ts";
 import { spreading } from "./workloads/spreading.ts";
 import { store } from "./workloads/store.ts";
+import { streams } from "./workloads/streams.ts";
 import { structured } from "./workloads/structured.ts";
 import { transactions } from "./workloads/transactions.ts";
 import { waiting } from "./workloads/waiting.ts";
@@ -66,6 +67,7 @@ export const WORKLOADS: readonly Workload[] = [
     queueCluster,
     queueDrain,
     queueTransactions,
+    streams,
     waiting,
   ],
   ...[cluster, failover, rolling, outage, bursts],

@@ -1,11 +1,15 @@
-// Two tenants register, find, update and retire their devices in one keyspace.
+// Two tenants register, find, update and retire their devices in one keyspace. Each has a feed
+// of its changes.
 import { createNode } from "raft-kv";
+import { openStreams } from "raft-kv/parts";
 import { Device, findBySerial, tenantOf } from "./devices.mjs";
 
 const node = createNode({ dataDir: ":memory:" });
 await node.fleet.activate("zone");
 await node.kv.init();
-const devices = await node.kv.openKeyspace("devices", Device, { ordered: true });
+const changes = await openStreams("changes", { kv: node.kv, keep: "7d" });
+const hook = changes.hook((/** @type {[string, string]} */ [tenant]) => tenant);
+const devices = await node.kv.openKeyspace("devices", Device, { ordered: true, hook });
 const [acme, globex] = [tenantOf(devices, "acme"), tenantOf(devices, "globex")];
 
 for (const id of ["d1", "d2", "d3"]) {
@@ -42,4 +46,7 @@ console.log(
 
 console.log("retired at acme:", await acme.retireAll());
 console.log("globex registers the freed serial number:", await globex.register("d2", "SN-D1"));
+
+for await (const { entry } of changes.read("globex", { follow: true, limit: 2 }))
+  console.log("in globex's feed:", JSON.stringify(entry, ["key", "before", "after", "owner"]));
 await node.close();

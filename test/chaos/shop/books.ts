@@ -2,6 +2,7 @@
 import type { DeepReadonly, Snapshot } from "raft-kv";
 import type { ArticleValue, Catalog } from "./catalog.ts";
 import { hasCode } from "./feature.ts";
+import { readFeed } from "./feed.ts";
 import type { AccountValue, Letter, OrderValue, Payment, ProductValue } from "./models.ts";
 import type { Shop } from "./shop.ts";
 
@@ -29,6 +30,9 @@ export interface Books {
   indexes: Record<"email" | "stock" | "state" | "paidAt" | "order", string[]>;
   /** The unpacked orders whose job the queue did not have, right after the snapshot. */
   ordersWithoutJob: string[];
+  tallies: Table<number>;
+  /** The numbers in each stream, right after the snapshot. */
+  feed: Table<number[]>;
 }
 
 export type ReadonlyBooks = DeepReadonly<Books>;
@@ -77,7 +81,8 @@ export async function readCatalog(view: Snapshot, catalog?: Catalog): Promise<Ca
 export async function readBooks(shop: Shop): Promise<Books> {
   const all = [shop.accounts, shop.products, shop.orders, shop.carts, shop.payments, shop.letters];
   const catalog = shop.catalog ? [shop.catalog.articles] : [];
-  const books = await shop.kv.snapshot([...all, ...catalog], async (view) => {
+  const { feed } = shop;
+  const books = await shop.kv.snapshot([...all, ...catalog, ...(feed ? [feed.tallies] : [])], async (view) => {
     const accounts = view.keyspace(shop.accounts);
     const products = view.keyspace(shop.products);
     const orders = view.keyspace(shop.orders);
@@ -90,6 +95,7 @@ export async function readBooks(shop: Shop): Promise<Books> {
       letters: tableOf(shop.letters.in(view).entries()),
       cartCount: view.keyspace(shop.carts).count(),
       catalog: readCatalog(view, shop.catalog),
+      tallies: feed ? tableOf(view.keyspace(feed.tallies).entries({ query: "count" })) : new Map<string, number>(),
       indexes: allOf({
         email: keysOf(accounts.index("email").entries()),
         stock: keysOf(products.index("stock").entries()),
@@ -104,5 +110,5 @@ export async function readBooks(shop: Shop): Promise<Books> {
   );
   const jobs = await Promise.all(unpacked.map(([id, { job }]) => shop.packing.get(job ?? id)));
   const ordersWithoutJob = unpacked.filter((_, at) => jobs[at] === undefined).map(([id]) => id);
-  return { ...books, ordersWithoutJob };
+  return { ...books, ordersWithoutJob, feed: await readFeed(feed) };
 }

@@ -38,7 +38,7 @@ beforeAll(async () => {
   );
   workload.start();
   const needed = ["commit a payment", "see a cancelled order", "deposit", "deliver a category"];
-  needed.push("raise a price", "move a barcode");
+  needed.push("raise a price", "move a barcode", "consume a stream");
   await eventually("some of everything", () => {
     const journal = Journal.read(folder);
     return needed.every((it) => journal.all("reached").some(({ name }) => name === it));
@@ -206,6 +206,18 @@ const DAMAGES: Record<string, Damage[]> = {
   ],
   "functions see only the current shape": [
     (books, journal) => Object.assign(firstDeposit(books, journal).account, { balance: "1" }),
+  ],
+  "a stream has each entry once and in order": [
+    (books) => books.feed.set("hooked door", [1, 1]),
+    (books) => books.feed.set("hooked door", [1, 3]),
+  ],
+  "a transaction's entry is in its stream": [(books) => books.feed.clear()],
+  "a consumer skips no entry": [
+    (_, journal) => journal.record("streamGap", { stream: "direct door", numbers: [2] }),
+  ],
+  "every count is appended and consumed": [
+    (books) => books.feed.get("hooked door")!.push(books.feed.get("hooked door")!.length + 1),
+    (books) => books.tallies.set("consumed direct door", -1),
   ],
   "a watch delivers each change once and in order": [
     (_, journal) => journal.record("watched", journal.all("watched").at(-1)!),

@@ -2,6 +2,7 @@
 import { type HookOf, openStore, type RaftKVFunctions } from "raft-kv";
 import { openQueue } from "raft-kv/parts";
 import type { Catalog } from "./catalog.ts";
+import type { Feed } from "./feed.ts";
 import { Account, Cart, type Letter, Order, type Payment, Product } from "./models.ts";
 
 const JOB_LEASE_MS = 2_000;
@@ -15,10 +16,12 @@ export const KEYSPACES = [
   "letters",
   "packing",
   "articles",
+  "tallies",
+  "feed",
 ];
 
-/** The handles of all keyspaces. The catalog is open unless some process may run 0.5.0. */
-export type Shop = Awaited<ReturnType<typeof openShop>> & { readonly catalog?: Catalog };
+/** The handles of all keyspaces. The catalog and the feed are open unless some process may run 0.5.0. */
+export type Shop = Awaited<ReturnType<typeof openShop>> & { readonly catalog?: Catalog; readonly feed?: Feed };
 
 /**
  * The policies of the keyspaces that faults split and merge. The others have the default, and share a

@@ -8,6 +8,7 @@ import { ALWAYS, alwaysWithout, checkShop, SETTLED, unexercised } from "./checke
 import { type Action, type Caller, type Feature, isRefusal, isTransient } from "./feature.ts";
 import { orderHook } from "./features/hooks.ts";
 import { FEATURES } from "./features/index.ts";
+import { openFeed } from "./feed.ts";
 import { type Extent, isMadeBy, Journal, type Role } from "./journal.ts";
 import { openShop, type Shop } from "./shop.ts";
 import { findStarved } from "./starvation.ts";
@@ -79,9 +80,11 @@ function newIdentity({ folder, name, role, undoneFrom = {} }: WorkloadSettings) 
   };
 }
 
-/** The catalog's indexes need every member to run this build. */
-async function openCatalog(kv: RaftKVFunctions, { isMixed }: WorkloadSettings) {
-  return isMixed ? {} : { catalog: await Catalog.open(kv) };
+/** The catalog's indexes and the feed need every member to run this build. */
+async function openCatalog(kv: RaftKVFunctions, { isMixed, role }: WorkloadSettings) {
+  if (isMixed) return {};
+  const [catalog, feed] = await Promise.all([Catalog.open(kv), openFeed(kv, role === "member")]);
+  return { catalog, feed };
 }
 
 /** What the successive workloads of a process share. */
@@ -102,9 +105,9 @@ export class Workload {
   private constructor(process: Process, settings: WorkloadSettings) {
     const { shop, node, now, current } = process;
     const { identity } = current;
-    // During a restore, only the snapshot itself can be judged. Jobs are read outside of it.
+    // During a restore, only the snapshot itself can be judged. Jobs and streams are read outside of it.
     const audit = settings.isRestoring
-      ? () => checkShop(shop, new Journal(), alwaysWithout(["packing"]))
+      ? () => checkShop(shop, new Journal(), alwaysWithout(["packing", "feed"]))
       : () => checkShop(shop, identity.journal);
     const caller: Caller = { ...identity, shop, now, metrics: () => node.metrics(), audit };
     this.caller = caller;

@@ -59,6 +59,8 @@ it("the devices example keeps tenants apart and serial numbers unique", async ()
     "firmware of two at acme and one at globex: 2, 2, 1",
     "retired at acme: 3",
     "globex registers the freed serial number: OK",
+    `in globex's feed: {"key":["globex","d1"],"after":{}}`,
+    `in globex's feed: {"key":["globex","d1"],"before":{},"after":{"owner":"ada"}}`,
     "",
   ]);
 });

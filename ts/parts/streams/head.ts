@@ -271,6 +271,11 @@ export function enroll(head: Head, version: number, ids: readonly string[], now:
   );
 }
 
+/** The milliseconds until a lease or backoff ends. Without one, a clock that is behind delays nothing. */
+export function waitOf({ token, failures, readyAt }: Cursor, now: number): number {
+  return token === 0 && failures === 0 ? 0 : Math.max(0, readyAt - now);
+}
+
 export function cursorOf(head: Head, id: string): Cursor | undefined {
   return head.cursors.find((it) => it.id === id);
 }

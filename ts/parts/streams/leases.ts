@@ -1,7 +1,7 @@
 /** The commands by which a process holds a stream for a consumer, and advances its cursor. */
 import { Backoff } from "../../base/flow/backoff.ts";
 import type { CommandContext } from "../../node/core-api.ts";
-import { cursorOf, type Head } from "./head.ts";
+import { cursorOf, type Head, waitOf } from "./head.ts";
 import { later } from "./position.ts";
 
 /** The delays after consecutive failures of a handler. */
@@ -35,7 +35,7 @@ export interface Lease {
 
 export function claim(head: Head, { id, lease }: Claim, context: CommandContext): Lease | null {
   const cursor = cursorOf(head, id);
-  if (cursor === undefined || cursor.done >= head.last || cursor.readyAt > context.now) return null;
+  if (cursor === undefined || cursor.done >= head.last || waitOf(cursor, context.now) > 0) return null;
   // A counter would repeat after a restore.
   cursor.token = 1 + Math.floor(context.random() * 2 ** 48);
   cursor.readyAt = context.now + lease;

@@ -21,6 +21,7 @@ import {
   runAfter,
   type Seal,
   seal,
+  waitOf,
 } from "./head.ts";
 import { type Advance, advance, type Claim, claim } from "./leases.ts";
 import { isPosition, later, START } from "./position.ts";
@@ -223,7 +224,8 @@ function queryHead(head: Head, query: StreamsQuery, now: number): unknown {
   }
   if ("segmentsOfMs" in query) return nextSegments(head, query.segmentsOfMs);
   if (!("cursor" in query)) throw unknownRequest("query", '"summary"');
-  const { done = dropped, failures = 0, readyAt = now } = cursorOf(head, query.cursor) ?? {};
-  const waitMs = Math.max(0, readyAt - now);
+  const cursor = cursorOf(head, query.cursor);
+  const { done = dropped, failures = 0 } = cursor ?? {};
+  const waitMs = cursor === undefined ? 0 : waitOf(cursor, now);
   return { done, lag: countAfter(head, done), failures, waitMs } satisfies CursorView;
 }

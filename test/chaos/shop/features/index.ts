@@ -15,6 +15,7 @@ import { rename } from "./rename.ts";
 import { schemas } from "./schemas.ts";
 import { slips } from "./slips.ts";
 import { snapshots } from "./snapshots.ts";
+import { streams } from "./streams.ts";
 import { tags } from "./tags.ts";
 import { upgrade } from "./upgrade.ts";
 import { watches } from "./watches.ts";
@@ -35,6 +36,7 @@ export const FEATURES: readonly Feature[] = [
   schemas,
   slips,
   snapshots,
+  streams,
   tags,
   upgrade,
   watches,

@@ -36,6 +36,7 @@ async function openAll(cluster: testing.TestCluster) {
   const locks = await parts.openLocks("locks", { kv });
   const presence = await parts.openPresence("presence", { kv });
   const queue = await parts.openQueue("queue", { kv });
+  const streams = await parts.openStreams("streams", { kv });
   const handles = {
     AdminFunctions: fleet.admin,
     AtomicOperation: kv.atomic(),
@@ -59,6 +60,9 @@ async function openAll(cluster: testing.TestCluster) {
     Sessions: await parts.openSessions("sessions", { kv, lifetime: 600_000 }),
     Snapshot: view,
     Store: store,
+    StreamConsumer: streams.consume("consumer", () => {}),
+    Streams: streams,
+    StreamsAdmin: streams,
     StoreAtomicOperation: store.atomic(),
     StoreDeferredWrites: store.in(tx).defer,
     StoreIndex: store.index("any"),
