@@ -152,6 +152,24 @@ it("never reuses a position after a restore, in place or into another cluster", 
   await until(() => expect(seen).toEqual(range(0, 300)));
 });
 
+it("delivers a stream that is newer than the restored consumers", async () => {
+  const location = join(scratchDirectory(), "backup");
+  const nodes = [await openNode(), await openNode()] as const;
+  const fill = async ({ kv }: RaftKVNode, stream: string) => {
+    const streams = await openStreams<string>("changes", { kv });
+    await streams.append(stream, stream);
+    await streams.consume("c", () => Promise.reject(new Error("down"))).ready;
+    return streams;
+  };
+  await fill(nodes[0], "saved");
+  await nodes[0].fleet.admin.backup(location);
+  const streams = await fill(nodes[1], "newer");
+  await nodes[1].fleet.admin.restore(location);
+  await until(async () =>
+    expect((await streams.status()).consumers).toEqual([{ name: "c", lag: 2, streamsBehind: 2, streamsFailing: 2 }]),
+  );
+});
+
 it("appends the changes that were pending in a backup, and no others again", async () => {
   const [stuck, location] = [{ is: true }, join(scratchDirectory(), "backup")];
   const [node, fresh] = [await openNode(), await openNode()];

@@ -23,8 +23,8 @@ export async function sysdump(ports: AdminPorts): Promise<Json> {
   const byName = [...details].map(([node, detail]) => [ports.nameOf(node), detail ?? null]);
   return toJson({
     takenAt: new Date().toISOString(),
-    // Schedule names are keys, so omit them.
-    status: { ...overview, schedules: { ...overview.schedules, shown: [] } },
+    // The names of schedules and consumers are the application's data, so omit them.
+    status: { ...overview, streams: undefined, schedules: { ...overview.schedules, shown: [] } },
     nodes: known,
     groups: members,
     targets: fleet.groups.all(),

@@ -278,6 +278,8 @@ function whyNotSelected(
 ): Omission {
   if (prefix !== undefined && builtIn?.kind === "a queue")
     return { name, reason: "a queue keeps its jobs, also those about the restored keys" };
+  if (prefix !== undefined && builtIn?.kind === "streams")
+    return { name, reason: "streams keep their entries, also those about the restored keys" };
   return { name, reason: known.has(name) ? "not selected" : "not in the backup" };
 }
 

@@ -20,7 +20,7 @@ import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { heldGroups } from "../../cluster/placement/state.ts";
 import type { RestorePointSettings } from "../../config/options/backup-options.ts";
 import type { Core } from "../core/core.ts";
-import { QUEUE_KIND } from "./queue-source.ts";
+import { QUEUE_KIND, STREAMS_KIND } from "./queue-source.ts";
 
 /** The parts whose keys only describe running processes, by their kinds. */
 const TRANSIENT_KINDS: readonly unknown[] = ["locks", "messages", "presence"];
@@ -91,7 +91,7 @@ function keysOf({ shards }: KeyspaceEntry): number {
 function hasKeys(admin: AdminPorts): boolean {
   return [...admin.directory().keyspaces.values()].some((entry) => {
     const kind = entry.settings.builtIn?.kind;
-    return !TRANSIENT_KINDS.includes(kind) && keysOf(entry) > (kind === QUEUE_KIND ? 1 : 0);
+    return !TRANSIENT_KINDS.includes(kind) && keysOf(entry) > (kind === QUEUE_KIND || kind === STREAMS_KIND ? 1 : 0);
   });
 }
 
@@ -103,6 +103,10 @@ async function hasData(admin: AdminPorts, signal: AbortSignal): Promise<boolean>
     if (builtIn?.kind === QUEUE_KIND) {
       const counts = await admin.query(name, QUEUE_HEAD, "counts");
       if (Object.values(counts ?? {}).some((it) => typeof it === "number" && it > 0)) return true;
+    } else if (builtIn?.kind === STREAMS_KIND) {
+      // Opening the streams creates their settings, whose key is no array.
+      for await (const { entries } of scanEntries(source, keyspace, signal))
+        if (entries.some(({ key }) => Array.isArray(key))) return true;
     } else for await (const _ of scanEntries(source, keyspace, signal)) return true;
   }
   return false;

@@ -10,6 +10,7 @@ import { callError } from "../../calls/call.ts";
 import { DUE, OUTDATED } from "./head.ts";
 import {
   type HeadKey,
+  RESTORE_KEY,
   RESTORING,
   SETTINGS_KEY,
   type StreamsCommand,
@@ -88,6 +89,16 @@ export class StreamsConnection {
 
   async settings(): Promise<Settings> {
     return (await this.query<Settings>(SETTINGS_KEY, "value")) ?? defaultSettings();
+  }
+
+  /**
+   * Like `settings`, but after a restore it has the roster applied again. The restore may have
+   * replaced the roster, and left heads that follow the former one.
+   */
+  async checkedSettings(): Promise<Settings> {
+    const [settings, at = 0] = await Promise.all([this.settings(), this.query<number>(RESTORE_KEY, "value")]);
+    if (at === settings.restoredAt) return settings;
+    return this.command(SETTINGS_KEY, { type: "restored", at });
   }
 
   /** The first heads in a range of the index, with their answers if there is a query. */

@@ -145,8 +145,8 @@ export class StreamConsumer {
       }
     }
     this.registration.reject(new RaftKVError("CLOSED", "the consumer was closed"));
-    await Promise.all(this.turns.values().map(([, ended]) => ended));
     clearInterval(keepAlive);
+    await Promise.all(this.turns.values().map(([, ended]) => ended));
   }
 
   /** Starts turns on the streams that are ready. It runs again after any change of the streams. */
@@ -161,7 +161,7 @@ export class StreamConsumer {
     const list = async (id: string | undefined) =>
       id === undefined ? [] : connection.listDue<CursorView>(dueFor(id), concurrency + 1, { cursor: id });
     const known = this.id;
-    let [settings, heads] = await Promise.all([connection.settings(), list(known)]);
+    let [settings, heads] = await Promise.all([connection.checkedSettings(), list(known)]);
     const id = await this.register(settings);
     if (id !== known) heads = await list(id);
     this.nextReadyMs = Number.POSITIVE_INFINITY;

@@ -13,7 +13,6 @@ import {
 import { DUE, SEAL_BYTES, type Segment } from "./head.ts";
 import { type HeadSummary, SETTINGS_KEY } from "./module.ts";
 import { digits, START, TIME_DIGITS } from "./position.ts";
-import type { Settings } from "./settings.ts";
 
 /** The time that a busy stream collects entries for one seal. */
 const SEAL_DELAY_MS = 50;
@@ -93,7 +92,7 @@ export class Maintainer {
 
   private async round(): Promise<void> {
     const { connection } = this;
-    const settings: Settings = await connection.settings();
+    const settings = await connection.checkedSettings();
     const { keep } = settings;
     this.keep = keep;
     // Until then, a new consumer's entries could be dropped.

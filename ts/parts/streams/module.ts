@@ -37,9 +37,11 @@ export type HeadKey = readonly ["head", stream: string];
 export type SegmentKey = readonly ["segment", stream: string, last: string];
 /** The digest identifies a key of a keyspace that has `streams.hook`. */
 export type AppendedKey = readonly ["appended", digest: string];
-export type StreamsKey = typeof SETTINGS_KEY | HeadKey | SegmentKey | AppendedKey;
+export type StreamsKey = typeof SETTINGS_KEY | typeof RESTORE_KEY | HeadKey | SegmentKey | AppendedKey;
 
 export const SETTINGS_KEY = "settings";
+/** The module's `restoreMarker`. */
+export const RESTORE_KEY = "restore";
 
 /** Adds encoded entries. `"append"` returns an `AppendResult`, and `"add"`, for transactions, nothing. */
 export interface Append {
@@ -98,7 +100,7 @@ export interface CursorView {
   readonly waitMs: number;
 }
 
-type StreamsValue = Head | Settings | Appended | string;
+type StreamsValue = Head | Settings | Appended | string | number;
 
 /** Fails every call while a restore writes the keys, which it does in any order. */
 export const RESTORING = "the streams are being restored";
@@ -124,6 +126,7 @@ export const streamsModule: ValuePerKey<
   indexes: { due: [{ each: "due" }] },
   isReplayable: isAdd,
   isDeferred: isAdd,
+  restoreMarker: RESTORE_KEY,
   whileRestoring: () => ({ ...streamsModule, command: refuse, query: refuse }),
   command(before, _size, key, command, context) {
     if (typeof command !== "object" || command === null) throw unknownRequest("command");

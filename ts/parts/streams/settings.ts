@@ -10,6 +10,8 @@ export interface Settings {
   version: number;
   /** The latest version that has been applied to all heads. */
   enrolled: number;
+  /** The marker of the last restore after which the roster was applied again, or 0. */
+  restoredAt: number;
   consumers: (readonly [name: string, id: string])[];
   /** The ids of the last removed consumers, whose processes stop instead of joining again. */
   removed: string[];
@@ -19,6 +21,7 @@ export interface Settings {
 export type SettingsCommand =
   | { readonly type: "keep"; readonly keep: number | null }
   | { readonly type: "join" | "leave"; readonly name: string }
+  | { readonly type: "restored"; readonly at: number }
   | { readonly type: "enrolled"; readonly version: number };
 
 /** Each consumer adds to the cost of every append. */
@@ -26,7 +29,7 @@ export const CONSUMERS_MAX = 100;
 const ID_DIGITS = 8;
 
 export function defaultSettings(): Settings {
-  return { keep: null, version: 0, enrolled: 0, consumers: [], removed: [] };
+  return { keep: null, version: 0, enrolled: 0, restoredAt: 0, consumers: [], removed: [] };
 }
 
 export function idOf({ consumers }: Settings, name: string): string | undefined {
@@ -43,6 +46,9 @@ export function changeSettings(
     settings.keep = command.keep;
   } else if (command.type === "enrolled" && Number.isFinite(command.version)) {
     if (command.version === settings.version) settings.enrolled = command.version;
+  } else if (command.type === "restored" && Number.isFinite(command.at)) {
+    if (command.at !== settings.restoredAt) nextVersion(settings, context);
+    settings.restoredAt = command.at;
   } else if ("name" in command && typeof command.name === "string") {
     const id = idOf(settings, command.name);
     if (command.type === "join" && id === undefined && settings.consumers.length < CONSUMERS_MAX) {
@@ -52,8 +58,12 @@ export function changeSettings(
       settings.consumers = settings.consumers.filter((it) => it[1] !== id);
       settings.removed = [...settings.removed, id].slice(-CONSUMERS_MAX);
     } else return true;
-    // It follows the clock, so that it also exceeds the versions that a restore has undone.
-    settings.version = Math.max(settings.version + 1, context.now);
+    nextVersion(settings, context);
   } else return false;
   return true;
+}
+
+/** It follows the clock, so that it also exceeds the versions that a restore has undone. */
+function nextVersion(settings: Settings, { now }: CommandContext): void {
+  settings.version = Math.max(settings.version + 1, now);
 }

@@ -48,6 +48,7 @@ export class Turn {
 
   /** Tells the handler to stop. */
   abort(): void {
+    clearInterval(this.renewal);
     const message = "this process no longer holds the stream, so another may get the same entries";
     this.lost.abort(new RaftKVError("ABORTED", message));
   }
