@@ -101,7 +101,12 @@ async function compareCheckouts(
   const forms = {
     "`atomic`": (id: string, article: number, step: Step) =>
       orders
-        .atomic(kv.atomic().command(stock, article, "take").command(...step))
+        .atomic(
+          kv
+            .atomic()
+            .command(stock, article, "take")
+            .command(...step),
+        )
         .set(id, text())
         .commit({ id }),
     "a callback": (id: string, article: number, step: Step) =>
@@ -153,7 +158,10 @@ export const streams: Workload = {
     const name = `raft-kv, ${isLeader ? "at the leader" : "led elsewhere"}`;
     const append: Append = (stream, text) => events.append(stream, text);
     const peers = context.peers.found.includes("redis") ? [await startRedis(context, cleanup)] : [];
-    const cases = await compareAppends(context, [{ name, role: "raft-kv", append, otherCpu }, ...peers]);
+    const cases = await compareAppends(context, [
+      { name, role: "raft-kv", append, otherCpu },
+      ...peers,
+    ]);
     const values = await catchUpRates(context, backlog);
     const xadd = cases[0]?.entries[1]?.summary.perSecond;
     const what = `a consumer catching up on ${context.extent.manyKeys} entries`;

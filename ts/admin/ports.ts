@@ -1,6 +1,5 @@
 /** The admin layer's dependencies. */
 
-import type { StreamsMonitor } from "./streams/monitor.ts";
 import type { KeyspaceDescription } from "../backup/ports.ts";
 import type { Key } from "../base/codec/key.ts";
 import type { KeyPrefix } from "../base/codec/key-prefix.ts";
@@ -25,6 +24,7 @@ import type { ConflictChecks } from "./backup/conflicts.ts";
 import type { ShardIdCalls } from "./backup/shard-ids.ts";
 import type { ValuePreview } from "./browse-types.ts";
 import type { NodeReports } from "./reports/reports.ts";
+import type { StreamsMonitor } from "./streams/monitor.ts";
 import type { ShardInformation } from "./types.ts";
 
 /** Up to a limit of a keyspace's keys, and their total number. */

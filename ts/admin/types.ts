@@ -1,6 +1,7 @@
 /** Result types of `RaftFleet.admin`. All are JSON-serializable. */
-import type { StreamsView } from "./streams/types.ts";
+
 import type { IndexField } from "../base/indexes/fields.ts";
+import type { StreamsView } from "./streams/types.ts";
 
 /** Any JSON value. */
 export type Json =

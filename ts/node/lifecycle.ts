@@ -4,10 +4,10 @@ import { AdminFunctions } from "../admin/admin.ts";
 import { Dashboard } from "../admin/dashboard/dashboard.ts";
 import type { Route } from "../admin/http/route.ts";
 import { AdminServer } from "../admin/http/server.ts";
+import type { StreamsPorts } from "../admin/http/streams.ts";
 import { QueueMonitor, type QueuePorts } from "../admin/queues/monitor.ts";
 import type { ManagedQueue } from "../admin/queues/ports.ts";
 import { type ManagedStreams, StreamsMonitor } from "../admin/streams/monitor.ts";
-import type { StreamsPorts } from "../admin/http/streams.ts";
 import { openStorage } from "../backup/storage/open.ts";
 import { RaftKVError } from "../base/errors.ts";
 import { pause } from "../base/flow/deadline.ts";
@@ -165,7 +165,9 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     const openQueue = (name: string) => parts.openQueue(this, name);
     this.queues = new QueueMonitor(partSource(QUEUE_KIND, () => active()?.keyspaces, openQueue));
     const openStreams = (name: string) => parts.openStreams(this, name);
-    this.streams = new StreamsMonitor(partSource(STREAMS_KIND, () => active()?.keyspaces, openStreams));
+    this.streams = new StreamsMonitor(
+      partSource(STREAMS_KIND, () => active()?.keyspaces, openStreams),
+    );
     this.dashboard = new Dashboard(dashboardSource(active, this.events, () => this.adminPorts()));
     this.options = options;
     this.openEngine = open;
@@ -368,7 +370,10 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** The active node's metrics. @throws `NOT_ACTIVE` */
   async metrics(options: MetricsOptions = {}): Promise<string> {
     checkOptions(options, ["shards"], "option of metrics");
-    const [queues, streams] = await Promise.all([this.queues.read(METRICS_QUEUE_WAIT_MS), this.streams.read(METRICS_QUEUE_WAIT_MS)]);
+    const [queues, streams] = await Promise.all([
+      this.queues.read(METRICS_QUEUE_WAIT_MS),
+      this.streams.read(METRICS_QUEUE_WAIT_MS),
+    ]);
     const { core, keyspaces } = this.active();
     return nodeMetrics(core, keyspaces, queues, streams, options);
   }

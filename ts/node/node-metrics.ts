@@ -1,9 +1,9 @@
 /** A node's Prometheus metrics: calls, engine, cluster and shards. A client has only the calls. */
 
 import type { QueueReading } from "../admin/queues/monitor.ts";
-import type { StreamsView } from "../admin/streams/types.ts";
 import { raftGroupName } from "../admin/sharing.ts";
 import { workflowKind } from "../admin/status/overview.ts";
+import type { StreamsView } from "../admin/streams/types.ts";
 import {
   type CallCounts,
   callsView,

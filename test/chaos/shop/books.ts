@@ -82,29 +82,34 @@ export async function readBooks(shop: Shop): Promise<Books> {
   const all = [shop.accounts, shop.products, shop.orders, shop.carts, shop.payments, shop.letters];
   const catalog = shop.catalog ? [shop.catalog.articles] : [];
   const { feed } = shop;
-  const books = await shop.kv.snapshot([...all, ...catalog, ...(feed ? [feed.tallies] : [])], async (view) => {
-    const accounts = view.keyspace(shop.accounts);
-    const products = view.keyspace(shop.products);
-    const orders = view.keyspace(shop.orders);
-    const payments = shop.payments.in(view);
-    return allOf({
-      accounts: tableOf(accounts.entries({ query: "get" })),
-      products: tableOf(products.entries({ query: "get" })),
-      orders: tableOf(orders.entries({ query: "get" })),
-      payments: tableOf(payments.entries()),
-      letters: tableOf(shop.letters.in(view).entries()),
-      cartCount: view.keyspace(shop.carts).count(),
-      catalog: readCatalog(view, shop.catalog),
-      tallies: feed ? tableOf(view.keyspace(feed.tallies).entries({ query: "count" })) : new Map<string, number>(),
-      indexes: allOf({
-        email: keysOf(accounts.index("email").entries()),
-        stock: keysOf(products.index("stock").entries()),
-        state: keysOf(orders.index("state").entries()),
-        paidAt: keysOf(orders.index("paidAt").entries()),
-        order: keysOf(payments.index("order").entries()),
-      }),
-    });
-  });
+  const books = await shop.kv.snapshot(
+    [...all, ...catalog, ...(feed ? [feed.tallies] : [])],
+    async (view) => {
+      const accounts = view.keyspace(shop.accounts);
+      const products = view.keyspace(shop.products);
+      const orders = view.keyspace(shop.orders);
+      const payments = shop.payments.in(view);
+      return allOf({
+        accounts: tableOf(accounts.entries({ query: "get" })),
+        products: tableOf(products.entries({ query: "get" })),
+        orders: tableOf(orders.entries({ query: "get" })),
+        payments: tableOf(payments.entries()),
+        letters: tableOf(shop.letters.in(view).entries()),
+        cartCount: view.keyspace(shop.carts).count(),
+        catalog: readCatalog(view, shop.catalog),
+        tallies: feed
+          ? tableOf(view.keyspace(feed.tallies).entries({ query: "count" }))
+          : new Map<string, number>(),
+        indexes: allOf({
+          email: keysOf(accounts.index("email").entries()),
+          stock: keysOf(products.index("stock").entries()),
+          state: keysOf(orders.index("state").entries()),
+          paidAt: keysOf(orders.index("paidAt").entries()),
+          order: keysOf(payments.index("order").entries()),
+        }),
+      });
+    },
+  );
   const unpacked = [...books.orders].filter(
     ([, { steps, job }]) => !steps.includes("packed") && job !== null,
   );

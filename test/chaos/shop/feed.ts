@@ -42,7 +42,10 @@ export async function openFeed(kv: RaftKVFunctions, isMember: boolean) {
   const hook = streams.hook<string, { count: number }>((key) =>
     TALLIES.includes(key) ? streamsOf(key).hooked : null,
   );
-  const tallies = await kv.openKeyspace("tallies", Tally, { ordered: true, ...(isMember && { hook }) });
+  const tallies = await kv.openKeyspace("tallies", Tally, {
+    ordered: true,
+    ...(isMember && { hook }),
+  });
   return { streams, tallies };
 }
 
@@ -50,6 +53,9 @@ export async function openFeed(kv: RaftKVFunctions, isMember: boolean) {
 export async function readFeed(feed: Feed | undefined): Promise<Map<string, number[]>> {
   const names = feed ? TALLIES.flatMap((tally) => Object.values(streamsOf(tally))) : [];
   const read = async (name: string) =>
-    [name, await Array.fromAsync(feed!.streams.read(name), ({ entry }) => numberOf(entry))] as const;
+    [
+      name,
+      await Array.fromAsync(feed!.streams.read(name), ({ entry }) => numberOf(entry)),
+    ] as const;
   return new Map(await Promise.all(names.map(read)));
 }

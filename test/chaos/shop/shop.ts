@@ -21,7 +21,10 @@ export const KEYSPACES = [
 ];
 
 /** The handles of all keyspaces. The catalog and the feed are open unless some process may run 0.5.0. */
-export type Shop = Awaited<ReturnType<typeof openShop>> & { readonly catalog?: Catalog; readonly feed?: Feed };
+export type Shop = Awaited<ReturnType<typeof openShop>> & {
+  readonly catalog?: Catalog;
+  readonly feed?: Feed;
+};
 
 /**
  * The policies of the keyspaces that faults split and merge. The others have the default, and share a

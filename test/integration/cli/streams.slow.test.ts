@@ -23,13 +23,20 @@ test("shows each consumer's lag, and removes streams and consumers after confirm
   const views = [{ keyspace: "changes", status: await streams.status(), error: null }];
   expect(await json(run("streams status changes --json"))).toEqual(views);
   expect((await fleet.admin.status()).streams).toEqual(views);
-  expect(await fleet.metrics()).toContain('raftkv_stream_consumer_lag{keyspace="changes",consumer="warehouse"} 3\n');
+  expect(await fleet.metrics()).toContain(
+    'raftkv_stream_consumer_lag{keyspace="changes",consumer="warehouse"} 3\n',
+  );
 
   expect((await run("streams remove changes a")).errors).toContain("pass --yes");
   expect((await run("streams remove changes a -y", READ_TOKEN)).errors).toContain("ACCESS_DENIED");
-  expect(await run("streams remove changes a -y")).toMatchObject({ code: 0, output: "Removed the stream a.\n" });
+  expect(await run("streams remove changes a -y")).toMatchObject({
+    code: 0,
+    output: "Removed the stream a.\n",
+  });
   expect(await json(run("streams remove changes a -y --json"), 1)).toEqual({ existed: false });
-  expect(await json(run("streams remove-consumer changes warehouse -y --json"))).toEqual({ existed: true });
+  expect(await json(run("streams remove-consumer changes warehouse -y --json"))).toEqual({
+    existed: true,
+  });
   expect((await streams.status()).consumers).toMatchObject([{ lag: 1 }]);
   await kv.openSchedules("other");
   expect((await run("streams status other")).errors).toContain("holds no streams");

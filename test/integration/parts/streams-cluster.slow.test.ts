@@ -18,7 +18,7 @@ const Switch = defineModel({
   initial: (_name: string) => ({ isOn: false }),
   commands: {
     flip: (it) => (it.isOn = !it.isOn),
-    time(_it, _: void, context) {
+    time(_it, _: undefined, context) {
       context.alarms = { flip: context.now + HOUR };
       context.endsAt = context.now + 2 * HOUR;
     },
@@ -29,7 +29,11 @@ const Switch = defineModel({
 });
 
 /** While `stuck.is`, the key "stuck" keeps the delivery mark back, so every later event is repeated. */
-async function openSwitches({ kv }: Pick<RaftKVNode, "kv">, stuck: { is: boolean }, calls = vi.fn()) {
+async function openSwitches(
+  { kv }: Pick<RaftKVNode, "kv">,
+  stuck: { is: boolean },
+  calls = vi.fn(),
+) {
   const changes = await openStreams<KeyChange<string, { isOn: boolean }>>("changes", { kv });
   const hook = changes.hook((key) => {
     if (key.startsWith("stuck") && stuck.is) throw new Error("not yet");
@@ -56,10 +60,14 @@ it("appends each change once, although failovers, splits and merges repeat the h
       }
     });
   const change = async () => {
-    const { kv, app: { switches } } = running();
+    const {
+      kv,
+      app: { switches },
+    } = running();
     await Promise.all(range(0, 20).map((at) => switches.at(`stuck ${at}`).flip()));
     await Promise.all(keys.flatMap((key) => range(0, 3).map(() => switches.at(key).flip())));
-    for (const key of keys) await kv.atomic().command(switches, key, "flip").command(switches, key, "time").commit();
+    for (const key of keys)
+      await kv.atomic().command(switches, key, "flip").command(switches, key, "time").commit();
     cluster.advanceTime(3 * HOUR);
     expected.push(true, false, true, false, true, undefined);
     await isAppended();
@@ -70,7 +78,12 @@ it("appends each change once, although failovers, splits and merges repeat the h
     await cluster.kill(leader);
     await cluster.restart(leader);
   };
-  for (const fault of [failOver, () => cluster.split("switches"), failOver, () => cluster.merge("switches")]) {
+  for (const fault of [
+    failOver,
+    () => cluster.split("switches"),
+    failOver,
+    async () => cluster.merge("switches", (await running().kv.shards("switches"))[1]!.name),
+  ]) {
     await change();
     calls.mockClear();
     await fault();
@@ -88,14 +101,19 @@ it("appends each change once, although failovers, splits and merges repeat the h
 it("hands a crashed process's stream to a client, which also appends, follows and removes", async () => {
   await using cluster = await createTestCluster({ options: { logger: null } });
   const { kv } = await newClient(cluster.nodes.map(({ address }) => address));
-  const streams = await openStreams<[number, string]>("changes", { kv, keep: "1d", policy: POLICY });
+  const streams = await openStreams<[number, string]>("changes", {
+    kv,
+    keep: "1d",
+    policy: POLICY,
+  });
   await cluster.settled();
   const victim = await cluster.leaderOf("changes_0");
   const held = Promise.withResolvers<AbortSignal>();
   const own = await openStreams("changes", { kv: victim.kv });
   own.consume("c", (_, { signal }) => new Promise(() => held.resolve(signal)), { lease: 1_000 });
   const following = entries(streams, "a", { follow: true, limit: 300 });
-  const append = (from: number) => Promise.all(range(from, from + 100).map((at) => streams.append("a", padded(at))));
+  const append = (from: number) =>
+    Promise.all(range(from, from + 100).map((at) => streams.append("a", padded(at))));
   await append(0);
   const signal = await held.promise;
   const seen: number[] = [];
@@ -121,7 +139,9 @@ it("never reuses a position after a restore, in place or into another cluster", 
   const seen: number[] = [];
   const append = (to: typeof streams, from: number) =>
     Promise.all(range(from, from + 100).map((at) => to.append("a", padded(at))));
-  await using consumer = streams.consume("c", (batch) => seen.push(...batch.map(({ entry }) => entry[0])));
+  await using consumer = streams.consume("c", (batch) =>
+    seen.push(...batch.map(({ entry }) => entry[0])),
+  );
   await consumer.ready;
   const saved = await append(streams, 0);
   await until(async () => expect((await streams.status()).consumers).toMatchObject([{ lag: 0 }]));
@@ -139,14 +159,28 @@ it("never reuses a position after a restore, in place or into another cluster", 
   const [opened, empty] = [await openNode(), await openNode()];
   await (await openStreams("changes", { kv: opened.kv, keep: "1d" })).status();
   for (const { fleet } of [opened, empty]) await fleet.admin.restore(location);
-  const others = [[node, "copy"], [opened, "changes"], [empty, "changes"]] as const;
-  const copies = await Promise.all(others.map(([{ kv }, name]) => openStreams<[number, string]>(name, { kv })));
+  const others = [
+    [node, "copy"],
+    [opened, "changes"],
+    [empty, "changes"],
+  ] as const;
+  const copies = await Promise.all(
+    others.map(([{ kv }, name]) => openStreams<[number, string]>(name, { kv })),
+  );
   for (const restored of [streams, ...copies]) {
-    expect(await restored.status()).toMatchObject({ keep: 168 * HOUR, consumers: [{ name: "c", lag: 0 }] });
+    expect(await restored.status()).toMatchObject({
+      keep: 168 * HOUR,
+      consumers: [{ name: "c", lag: 0 }],
+    });
     const later = await append(restored, 200);
     expect(later[0]! > undone.at(-1)!).toBe(true);
-    expect((await records(restored, "a")).map(({ position }) => position)).toEqual([...saved, ...later]);
-    expect(await entries(restored, "a", { after: undone[50] })).toEqual(range(200, 300).map((at) => padded(at)));
+    expect((await records(restored, "a")).map(({ position }) => position)).toEqual([
+      ...saved,
+      ...later,
+    ]);
+    expect(await entries(restored, "a", { after: undone[50] })).toEqual(
+      range(200, 300).map((at) => padded(at)),
+    );
   }
   expect((await following).map(([at]) => at)).toEqual(range(200, 300));
   await until(() => expect(seen).toEqual(range(0, 300)));
@@ -166,7 +200,9 @@ it("delivers a stream that is newer than the restored consumers", async () => {
   const streams = await fill(nodes[1], "newer");
   await nodes[1].fleet.admin.restore(location);
   await until(async () =>
-    expect((await streams.status()).consumers).toEqual([{ name: "c", lag: 2, streamsBehind: 2, streamsFailing: 2 }]),
+    expect((await streams.status()).consumers).toEqual([
+      { name: "c", lag: 2, streamsBehind: 2, streamsFailing: 2 },
+    ]),
   );
 });
 
@@ -186,11 +222,17 @@ it("appends the changes that were pending in a backup, and no others again", asy
 });
 
 it("keeps a backlog that exceeds the memory out of the head, and delivers it", async () => {
-  const { kv } = await openNode({ dataDir: scratchDirectory(), memory: "16 MiB", durability: "buffered" });
+  const { kv } = await openNode({
+    dataDir: scratchDirectory(),
+    memory: "16 MiB",
+    durability: "buffered",
+  });
   const streams = await openStreams<[number, string]>("changes", { kv });
   for (let from = 0; from < 1_000; from += 200)
     await Promise.all(range(from, from + 200).map((at) => streams.append("a", padded(at, 64_000))));
-  await until(async () => expect(await kv.query("changes", ["head", "a"], { segmentsOfMs: HOUR })).toEqual([]));
+  await until(async () =>
+    expect(await kv.query("changes", ["head", "a"], { segmentsOfMs: HOUR })).toEqual([]),
+  );
   const seen: number[] = [];
   await using _ = streams.consume("c", (batch) => seen.push(...batch.map(({ entry }) => entry[0])));
   await until(() => expect(seen).toEqual(range(0, 1_000)));

@@ -15,12 +15,13 @@ const Order = defineModel({
   commands: {
     add(order, cents: number) {
       if (order.cents + cents < 0) throw new Error("negative");
-      return (order.cents += cents);
+      order.cents += cents;
+      return order.cents;
     },
-    remind(_order, _: void, context) {
+    remind(_order, _: undefined, context) {
       context.alarms = { remind: context.now + 10 };
     },
-    expire(_order, _: void, context) {
+    expire(_order, _: undefined, context) {
       context.endsAt = context.now + 10;
     },
   },
@@ -31,7 +32,11 @@ const Order = defineModel({
 
 async function start<Entry = unknown>(options: StreamsOptions = {}) {
   const node = await openNode();
-  return { ...node, kv: node.kv, streams: await openStreams<Entry>("changes", { kv: node.kv, ...options }) };
+  return {
+    ...node,
+    kv: node.kv,
+    streams: await openStreams<Entry>("changes", { kv: node.kv, ...options }),
+  };
 }
 
 describe("appending and reading", () => {
@@ -41,7 +46,9 @@ describe("appending and reading", () => {
     for (const from of [0, 400, 800]) {
       const appends = range(from, from + 400).map((at) => streams.append("a", padded(at)));
       positions.push(...(await Promise.all(appends)));
-      await until(async () => expect(await storedKeys(streams, "segment")).toBeGreaterThan(from / 200));
+      await until(async () =>
+        expect(await storedKeys(streams, "segment")).toBeGreaterThan(from / 200),
+      );
     }
     positions.push(await streams.append("a", padded(1_200)));
     expect([...new Set(positions)].sort()).toEqual(positions);
@@ -52,14 +59,27 @@ describe("appending and reading", () => {
       expect(await records(streams, "a", { after, limit: 3 })).toEqual(all.slice(at + 1, at + 4));
     }
     expect(await entries(streams, "other")).toEqual([]);
-    expect(await streams.info("a")).toEqual({ length: 1_201, last: positions.at(-1), consumers: [] });
+    expect(await streams.info("a")).toEqual({
+      length: 1_201,
+      last: positions.at(-1),
+      consumers: [],
+    });
     expect(await Array.fromAsync(streams.names())).toEqual(["a"]);
   });
 
   it("stores a copy of any value, up to the limit", async () => {
     const { streams } = await start();
     const large = "x".repeat(1_048_000);
-    const values = [null, 0, "", "żółć 🎉", 1n, new Date(5), new Map([[1, Uint8Array.of(200)]]), large];
+    const values = [
+      null,
+      0,
+      "",
+      "żółć 🎉",
+      1n,
+      new Date(5),
+      new Map([[1, Uint8Array.of(200)]]),
+      large,
+    ];
     const mutable = { list: [1] };
     const appends = [...values, mutable].map((it) => streams.append("ü/ 1", it));
     mutable.list.push(2);
@@ -80,13 +100,17 @@ describe("appending and reading", () => {
     let runs = 0;
     const forms = [
       (id: number, cents: number) =>
-        kv.atomic().command(...streams.appendCommand("a", id)).command(orders, ["a", id], { add: cents }).commit(),
+        kv
+          .atomic()
+          .command(...streams.appendCommand("a", id))
+          .command(orders, ["a", id], { add: cents })
+          .commit(),
       ...(["command", "defer"] as const).map(
         (method) => (id: number, cents: number) =>
           kv.transaction(async (tx) => {
             runs++;
             const append = streams.appendCommand("a", id);
- await (method === "defer" ? tx.defer(...append) : tx.command(...append));
+            await (method === "defer" ? tx.defer(...append) : tx.command(...append));
             tx.defer(orders, ["a", id], { add: cents });
           }),
       ),
@@ -145,7 +169,10 @@ describe("appending and reading", () => {
       [() => kv.command("changes", ["head", "a"], { type: "append" }), "COMMAND_FAILED", /unknown/],
     ];
     for (const [call, code, message] of cases)
-      await expect(Promise.try(call), String(call)).rejects.toMatchObject({ code, message: expect.stringMatching(message) });
+      await expect(Promise.try(call), String(call)).rejects.toMatchObject({
+        code,
+        message: expect.stringMatching(message),
+      });
     expect(await Array.fromAsync(streams.names())).toEqual([]);
   });
 });
@@ -155,7 +182,9 @@ describe("consumers", () => {
     const { streams } = await start<number>({ policy: FOUR_SHARDS });
     const names = range(0, 20).map(String);
     const fill = (from: number) =>
-      Promise.all(names.flatMap((name) => range(from, from + 10).map((at) => streams.append(name, at))));
+      Promise.all(
+        names.flatMap((name) => range(from, from + 10).map((at) => streams.append(name, at))),
+      );
     const [seen, busy] = [new Map<string, number[]>(), new Set<string>()];
     const onError = vi.fn();
     const consume = () =>
@@ -171,7 +200,9 @@ describe("consumers", () => {
         { batchSize: 4, concurrency: 3, onError },
       );
     const reaches = (count: number) =>
-      until(() => expect(names.map((it) => seen.get(it))).toEqual(names.map(() => range(0, count))));
+      until(() =>
+        expect(names.map((it) => seen.get(it))).toEqual(names.map(() => range(0, count))),
+      );
     await fill(0);
     const consumers = [consume(), consume()];
     await reaches(10);
@@ -203,12 +234,16 @@ describe("consumers", () => {
     await until(() => expect(calls).toContainEqual(["bad", 1, 2]));
     await Promise.all([streams.append("bad", 2), streams.append("good", 3)]);
     await until(async () =>
-      expect((await streams.status()).consumers).toEqual([{ name: "c", lag: 2, streamsBehind: 1, streamsFailing: 1 }]),
+      expect((await streams.status()).consumers).toEqual([
+        { name: "c", lag: 2, streamsBehind: 1, streamsFailing: 1 },
+      ]),
     );
     expect(calls).toContainEqual(["good", 3, 1]);
     expect(onError).toHaveBeenCalledWith(new Error("down"), { stream: "bad", attempt: 1 });
     isBroken = false;
-    await until(async () => expect((await streams.info("bad"))?.consumers).toMatchObject([{ lag: 0, failures: 0 }]));
+    await until(async () =>
+      expect((await streams.info("bad"))?.consumers).toMatchObject([{ lag: 0, failures: 0 }]),
+    );
   });
 
   it("make no calls while nothing changes, and none for idle streams", async () => {
@@ -239,7 +274,10 @@ describe("consumers", () => {
     await until(async () => expect((await streams.status()).consumers).toMatchObject([{ lag: 0 }]));
     const [handler, onError] = [vi.fn(), vi.fn()];
     await streams.consume("c", handler, { onError }).ready;
-    expect([await streams.removeConsumer("c"), await streams.removeConsumer("c")]).toEqual([true, false]);
+    expect([await streams.removeConsumer("c"), await streams.removeConsumer("c")]).toEqual([
+      true,
+      false,
+    ]);
     await until(() => expect(onError.mock.calls).toMatchObject([[{ code: "NOT_FOUND" }, {}]]));
     expect([handler.mock.calls, (await streams.status()).consumers]).toEqual([[], []]);
     await using _ = streams.consume("c", handler);
@@ -254,21 +292,24 @@ describe("retention and removal", () => {
       start: ({ kv }) => openStreams<[number, string]>("changes", { kv, keep: "1h" }),
     });
     const streams = cluster.nodes[0]!.app;
-    const lengths = async () => [(await streams.info("long"))?.length, (await streams.info("short"))?.length];
+    const lengths = async () => [
+      (await streams.info("long"))?.length,
+      (await streams.info("short"))?.length,
+    ];
     const idle = streams.consume("slow", () => {});
     await idle.ready;
     await idle.close();
-    const [first] = await Promise.all(range(0, 4_000).map((at) => streams.append("long", padded(at))));
+    const [first] = await Promise.all(
+      range(0, 4_000).map((at) => streams.append("long", padded(at))),
+    );
     await streams.append("short", padded(0));
     await until(async () => expect(await storedKeys(streams, "segment")).toBeGreaterThan(24));
     await cluster.advanceTime(2 * HOUR);
     await streams.append("long", padded(4_000));
     // Only "short" is processed, which shows that retention has run.
-    const partial = streams.consume(
-      "slow",
-      (_batch, { stream }) => expect(stream).toBe("short"),
-      { onError() {} },
-    );
+    const partial = streams.consume("slow", (_batch, { stream }) => expect(stream).toBe("short"), {
+      onError() {},
+    });
     await until(async () => {
       await cluster.advanceTime(1_000);
       expect(await lengths()).toEqual([4_001, 0]);
@@ -277,7 +318,9 @@ describe("retention and removal", () => {
     await streams.removeConsumer("slow");
     await until(async () => expect(await entries(streams, "long")).toEqual([padded(4_000)]));
     expect(await storedKeys(streams, "segment")).toBeLessThan(2);
-    await expect(records(streams, "long", { after: first })).rejects.toMatchObject({ code: "HISTORY_GONE" });
+    await expect(records(streams, "long", { after: first })).rejects.toMatchObject({
+      code: "HISTORY_GONE",
+    });
   });
 
   it("removes a stream with all its keys, and gives a new one later positions", async () => {
@@ -286,10 +329,14 @@ describe("retention and removal", () => {
     await streams.append("ab", padded(0));
     await until(async () => expect(await storedKeys(streams, "segment")).toBeGreaterThan(24));
     expect([await streams.remove("a"), await streams.remove("a")]).toEqual([true, false]);
-    expect([await storedKeys(streams, "segment"), await storedKeys(streams, "head")]).toEqual([0, 1]);
+    expect([await storedKeys(streams, "segment"), await storedKeys(streams, "head")]).toEqual([
+      0, 1,
+    ]);
     expect([await streams.info("a"), await entries(streams, "a")]).toEqual([undefined, []]);
     const position = await streams.append("a", padded(1));
-    expect(await records(streams, "a", { after: old.at(-1) })).toEqual([{ position, entry: padded(1) }]);
+    expect(await records(streams, "a", { after: old.at(-1) })).toEqual([
+      { position, entry: padded(1) },
+    ]);
   });
 });
 
@@ -307,7 +354,9 @@ describe("the hook", () => {
     await until(() => expect(onAlarm).toHaveBeenCalledOnce());
     await order.expire();
     const values = [undefined, 5, 10, 20, 21, undefined].map((cents) => cents && { cents });
-    const expected = values.slice(1).map((after, at) => ({ key: ["acme", 1], before: values[at], after }));
+    const expected = values
+      .slice(1)
+      .map((after, at) => ({ key: ["acme", 1], before: values[at], after }));
     await until(async () => expect(await entries(streams, "acme")).toEqual(expected));
     expect(await Array.fromAsync(streams.names())).toEqual(["acme"]);
   });
@@ -315,11 +364,14 @@ describe("the hook", () => {
   it("marks a change that is too large, instead of blocking its key", async () => {
     const { kv, streams } = await start();
     const module = {
-      command: (_old: unknown, _size: number, _key: string, text: string) => [null, 1, text, 1] as const,
+      command: (_old: unknown, _size: number, _key: string, text: string) =>
+        [null, 1, text, 1] as const,
       query: () => [null, 1] as const,
     };
     const texts = await kv.openKeyspace("texts", module, { hook: streams.hook(() => "all") });
     await texts.command("a", "x".repeat(2 ** 21));
-    await until(async () => expect(await entries(streams, "all")).toEqual([{ key: "a", isTooLarge: true }]));
+    await until(async () =>
+      expect(await entries(streams, "all")).toEqual([{ key: "a", isTooLarge: true }]),
+    );
   });
 });

@@ -102,7 +102,10 @@ export async function status(ports: AdminPorts): Promise<StatusView> {
     inspect(ports, found),
     ports.streams?.read(STREAMS_WAIT_MS),
   ]);
-  return { ...overviewOf(ports, surveyed, inspection).status, ...(streams.length > 0 && { streams }) };
+  return {
+    ...overviewOf(ports, surveyed, inspection).status,
+    ...(streams.length > 0 && { streams }),
+  };
 }
 
 /**

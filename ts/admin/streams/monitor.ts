@@ -39,7 +39,8 @@ export class StreamsMonitor {
   /** Waits at most `waitMs`. Never rejects. */
   read(waitMs: number, only?: string): Promise<StreamsView[]> {
     const all = this.source.names().slice(0, MONITORED_MAX);
-    for (const name of new Set(this.latest.keys()).difference(new Set(all))) this.latest.delete(name);
+    for (const name of new Set(this.latest.keys()).difference(new Set(all)))
+      this.latest.delete(name);
     const views = (only === undefined ? all : [only]).map(async (keyspace) => {
       const read = this.reads.getOrInsertComputed(keyspace, () =>
         this.readOne(keyspace).then((view) => {
@@ -62,7 +63,11 @@ export class StreamsMonitor {
     try {
       return { keyspace, status: await this.source.open(keyspace).status(), error: null };
     } catch (error) {
-      return { keyspace, status: null, error: error instanceof RaftKVError ? error.code : "INTERNAL" };
+      return {
+        keyspace,
+        status: null,
+        error: error instanceof RaftKVError ? error.code : "INTERNAL",
+      };
     }
   }
 }

@@ -91,7 +91,10 @@ function keysOf({ shards }: KeyspaceEntry): number {
 function hasKeys(admin: AdminPorts): boolean {
   return [...admin.directory().keyspaces.values()].some((entry) => {
     const kind = entry.settings.builtIn?.kind;
-    return !TRANSIENT_KINDS.includes(kind) && keysOf(entry) > (kind === QUEUE_KIND || kind === STREAMS_KIND ? 1 : 0);
+    return (
+      !TRANSIENT_KINDS.includes(kind) &&
+      keysOf(entry) > (kind === QUEUE_KIND || kind === STREAMS_KIND ? 1 : 0)
+    );
   });
 }
 

@@ -121,7 +121,8 @@ export class StreamsAdmin {
     checkName("The consumer's name", name);
     let settings = await connection.settings();
     const exists = idOf(settings, name) !== undefined;
-    if (exists) settings = await connection.command<Settings>(SETTINGS_KEY, { type: "leave", name });
+    if (exists)
+      settings = await connection.command<Settings>(SETTINGS_KEY, { type: "leave", name });
     await connection.enrollAll(settings);
     return exists;
   }

@@ -47,9 +47,9 @@ export class Appender {
   async appendAlone(stream: string, entries: string, options: CommandOptions): Promise<string> {
     const { keyspace, rethrow } = this.connection;
     this.flush(stream);
-    this.maintainer.appended(entries.length);
     const command = { type: "append", count: 1, entries } as const;
     const result = await keyspace.command(headKey(stream), command, options).catch(rethrow);
+    this.maintainer.appended(entries.length);
     return this.firstOf(stream, result as AppendResult);
   }
 
@@ -76,12 +76,12 @@ export class Appender {
 
   private send(stream: string, { entries, callers }: Batch): void {
     const { keyspace, rethrow } = this.connection;
-    this.maintainer.appended(entries.length);
     const resolveAll = (first: string) => {
       for (let at = 0; at < callers.length; at++) callers[at]?.resolve(positionAfter(first, at));
     };
     keyspace.command(headKey(stream), { type: "append", count: callers.length, entries }).then(
       (result) => {
+        this.maintainer.appended(entries.length);
         if (typeof result === "string") resolveAll(result);
         else void this.firstOf(stream, result as AppendResult).then(resolveAll);
       },

@@ -74,7 +74,10 @@ export function decodeRun(run: string, after: string, records: StreamRecord[]): 
   let number = firstNumberOf(run);
   let isPast = false;
   for (let at = NUMBER_DIGITS; at < run.length;) {
-    const [time, tag] = [run.slice(at, at + TIME_DIGITS), run.slice(at + TIME_DIGITS, at + COUNT_AT)];
+    const [time, tag] = [
+      run.slice(at, at + TIME_DIGITS),
+      run.slice(at + TIME_DIGITS, at + COUNT_AT),
+    ];
     const end = number + countOf(run, at);
     reader.at = at + HEADER_BYTES;
     at = reader.at + readDigits(run, at + LENGTH_AT, LENGTH_DIGITS);

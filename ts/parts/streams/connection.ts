@@ -1,4 +1,6 @@
 /** The calls that a process makes on a keyspace of streams. */
+
+import { callError } from "../../calls/call.ts";
 import {
   type Keyspace,
   type KeyspaceIndex,
@@ -6,7 +8,6 @@ import {
   RaftKVError,
   type RaftKVFunctions,
 } from "../../node/core-api.ts";
-import { callError } from "../../calls/call.ts";
 import { DUE, OUTDATED } from "./head.ts";
 import {
   type HeadKey,
@@ -25,7 +26,8 @@ export type StreamsKeyspace = Keyspace<StreamsKey, StreamsCommand, unknown, Stre
 export type Write = readonly [key: StreamsKey, command: StreamsCommand];
 
 /** A range of the index `due`. */
-export type DueRange = { readonly prefix: [string] } | { readonly start: [string]; readonly end: [string] };
+export type DueRange =
+  { readonly prefix: [string] } | { readonly start: [string]; readonly end: [string] };
 
 /** Error codes after which no further call can succeed. */
 const TERMINAL_CODES: ReadonlySet<string> = new Set([
@@ -58,7 +60,9 @@ export function isRefusal(error: unknown, message: string): boolean {
 }
 
 export function isRestoring(error: unknown): boolean {
-  return isRefusal(error, RESTORING) || (error as RaftKVError | null)?.code === "RESTORE_IN_PROGRESS";
+  return (
+    isRefusal(error, RESTORING) || (error as RaftKVError | null)?.code === "RESTORE_IN_PROGRESS"
+  );
 }
 
 /** Typed access to the keys of streams. */
@@ -96,7 +100,10 @@ export class StreamsConnection {
    * replaced the roster, and left heads that follow the former one.
    */
   async checkedSettings(): Promise<Settings> {
-    const [settings, at = 0] = await Promise.all([this.settings(), this.query<number>(RESTORE_KEY, "value")]);
+    const [settings, at = 0] = await Promise.all([
+      this.settings(),
+      this.query<number>(RESTORE_KEY, "value"),
+    ]);
     if (at === settings.restoredAt) return settings;
     return this.command(SETTINGS_KEY, { type: "restored", at });
   }
@@ -112,7 +119,10 @@ export class StreamsConnection {
   }
 
   /** All heads in a range of the index. */
-  allDue<Answer>(range: DueRange, query?: StreamsQuery): AsyncGenerator<ListEntry<HeadKey, Answer>> {
+  allDue<Answer>(
+    range: DueRange,
+    query?: StreamsQuery,
+  ): AsyncGenerator<ListEntry<HeadKey, Answer>> {
     return this.due.entries({ ...range, query } as never) as never;
   }
 

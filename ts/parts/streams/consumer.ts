@@ -28,7 +28,10 @@ export interface ConsumeOptions {
   readonly lease?: number | undefined;
   /** Gets each failure instead of the log. `stream` is absent if it concerns the whole consumer. */
   readonly onError?:
-    | ((error: unknown, context: { readonly stream?: string; readonly attempt?: number }) => unknown)
+    | ((
+        error: unknown,
+        context: { readonly stream?: string; readonly attempt?: number },
+      ) => unknown)
     | undefined;
 }
 
@@ -159,7 +162,9 @@ export class StreamConsumer {
       });
     if (this.ports.isClosing()) return;
     const list = async (id: string | undefined) =>
-      id === undefined ? [] : connection.listDue<CursorView>(dueFor(id), concurrency + 1, { cursor: id });
+      id === undefined
+        ? []
+        : connection.listDue<CursorView>(dueFor(id), concurrency + 1, { cursor: id });
     const known = this.id;
     let [settings, heads] = await Promise.all([connection.checkedSettings(), list(known)]);
     const id = await this.register(settings);
@@ -183,7 +188,9 @@ export class StreamConsumer {
     let settings = current;
     if (idOf(settings, name) === undefined) {
       if (this.id !== undefined && settings.removed.includes(this.id))
-        throw this.fatal(new RaftKVError("NOT_FOUND", "the consumer was removed, so it has stopped"));
+        throw this.fatal(
+          new RaftKVError("NOT_FOUND", "the consumer was removed, so it has stopped"),
+        );
       settings = await connection.command<Settings>(SETTINGS_KEY, { type: "join", name });
     }
     const id = idOf(settings, name);
@@ -239,7 +246,8 @@ export class StreamConsumer {
     const line = this.limiter.next();
     if (line === undefined) return;
     const { keyspace } = this.ports.connection;
-    const what = stream === undefined ? "had an error" : `failed in attempt ${attempt}, and will retry`;
+    const what =
+      stream === undefined ? "had an error" : `failed in attempt ${attempt}, and will retry`;
     const redacted = `streams ${keyspace.name}: a consumer ${what}`;
     const where = stream === undefined ? this.name : `${this.name} on stream ${stream}`;
     const fields = line.leftOut > 0 ? { leftOut: line.leftOut } : {};

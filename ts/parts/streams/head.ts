@@ -8,6 +8,7 @@ import { blockOf, lastPositionOf, runOf } from "./blocks.ts";
 import {
   digits,
   END,
+  earlier,
   later,
   numberOf,
   positionOf,
@@ -141,7 +142,8 @@ function timeText(now: number): string {
 
 /** Makes the `Map` large enough to be chunked. It then stays chunked, however much it shrinks. */
 function pad(blocks: Map<number, string>): void {
-  if (blocks.constructor !== Map || blocks.has(-1)) return;
+  // A chunked Map is a subclass.
+  if (Object.getPrototypeOf(blocks) !== Map.prototype || blocks.has(-1)) return;
   for (let key = -CHUNKED_MAP_ENTRIES_MIN; key < 0; key++) blocks.set(key, PADDING);
 }
 
@@ -283,7 +285,7 @@ export function cursorOf(head: Head, id: string): Cursor | undefined {
 /** The position up to which all consumers have processed the stream. */
 export function processedUpTo({ roster, cursors }: Head): string {
   if (roster === NOT_ENROLLED) return START;
-  return cursors.reduce((least, { done }) => (done < least ? done : least), END);
+  return cursors.reduce((least, { done }) => earlier(done, least), END);
 }
 
 /** The number of entries after a position. */

@@ -53,7 +53,10 @@ export class ChangeWriter {
   }
 
   /** Appends consecutive changes of one key. */
-  async write(changes: readonly StampedChange[], streamOf: StreamOf<unknown, unknown>): Promise<void> {
+  async write(
+    changes: readonly StampedChange[],
+    streamOf: StreamOf<unknown, unknown>,
+  ): Promise<void> {
     let latest: Batch | undefined;
     for (const pending of changes.flatMap((it) => prepare(it, streamOf) ?? [])) {
       // Two transactions could commit in either order.
@@ -76,8 +79,7 @@ export class ChangeWriter {
     this.batch = batch;
     atTickEnd(() => {
       if (this.batch === batch) this.batch = undefined;
-      this.maintainer.appended(batch.bytes);
-      batch.resolve(this.commit(batch.changes));
+      batch.resolve(this.commit(batch.changes).then(() => this.maintainer.appended(batch.bytes)));
     });
     return batch;
   }
@@ -116,7 +118,11 @@ function prepare(
   const identity = stamp && ([appendedKey(stamp, key), stamp] as const);
   const stream = streamOf(key, change);
   if (stream === null) return undefined;
-  return { stream: checkName("The stream that the hook's function returned", stream), entry, identity };
+  return {
+    stream: checkName("The stream that the hook's function returned", stream),
+    entry,
+    identity,
+  };
 }
 
 /** A digest, so that no erased key stays readable. */

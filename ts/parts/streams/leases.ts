@@ -2,7 +2,7 @@
 import { Backoff } from "../../base/flow/backoff.ts";
 import type { CommandContext } from "../../node/core-api.ts";
 import { cursorOf, type Head, waitOf } from "./head.ts";
-import { later } from "./position.ts";
+import { earlier, later } from "./position.ts";
 
 /** The delays after consecutive failures of a handler. */
 const RETRY_BACKOFF = new Backoff(100, 30_000);
@@ -35,7 +35,8 @@ export interface Lease {
 
 export function claim(head: Head, { id, lease }: Claim, context: CommandContext): Lease | null {
   const cursor = cursorOf(head, id);
-  if (cursor === undefined || cursor.done >= head.last || waitOf(cursor, context.now) > 0) return null;
+  if (cursor === undefined || cursor.done >= head.last || waitOf(cursor, context.now) > 0)
+    return null;
   // A counter would repeat after a restore.
   cursor.token = 1 + Math.floor(context.random() * 2 ** 48);
   cursor.readyAt = context.now + lease;
@@ -48,13 +49,14 @@ export function advance(head: Head, command: Advance, now: number): Lease | null
   if (cursor?.token !== token) return null;
   if (done > cursor.done) cursor.failures = 0;
   // A restore may have undone the processed entries.
-  cursor.done = later(cursor.done, done < head.last ? done : head.last);
+  cursor.done = later(cursor.done, earlier(done, head.last));
   const hasMore = cursor.done < head.last;
   if (next === "renew" || (next === "continue" && hasMore)) {
     cursor.readyAt = now + lease;
     return { token, done: cursor.done, failures: cursor.failures };
   }
   cursor.token = 0;
-  cursor.readyAt = now + (next === "fail" && hasMore ? RETRY_BACKOFF.delayMs(cursor.failures++) : 0);
+  cursor.readyAt =
+    now + (next === "fail" && hasMore ? RETRY_BACKOFF.delayMs(cursor.failures++) : 0);
   return null;
 }

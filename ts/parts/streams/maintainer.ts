@@ -2,20 +2,24 @@
 import { pause } from "../../base/flow/deadline.ts";
 import { readAll } from "../../base/flow/read-all.ts";
 import { TIME_MS_MAX } from "../../base/validation.ts";
+import { RaftKVError } from "../../node/core-api.ts";
 import { firstNumberOf } from "./blocks.ts";
 import {
   type DueRange,
   headKey,
+  isRestoring,
   isTerminal,
   type StreamsConnection,
   type Write,
 } from "./connection.ts";
 import { DUE, SEAL_BYTES, type Segment } from "./head.ts";
-import { type HeadSummary, SETTINGS_KEY } from "./module.ts";
+import { BACKPRESSURE_BYTES, type HeadSummary, SETTINGS_KEY } from "./module.ts";
 import { digits, START, TIME_DIGITS } from "./position.ts";
 
 /** The time that a busy stream collects entries for one seal. */
 const SEAL_DELAY_MS = 50;
+/** The time after the last prepared append at which its transaction has normally ended. */
+const LATE_SEAL_MS = 1_000;
 /** The streams that are worked on at a time. */
 const STREAMS_IN_FLIGHT_MAX = 16;
 const LISTED_STREAMS_MAX = 1_000;
@@ -38,6 +42,10 @@ export class Maintainer {
   /** The bytes that this process has appended since it last looked for full heads. */
   private appendedBytes = 0;
   private sealing: Promise<void> | undefined;
+  private lateSeal: NodeJS.Timeout | undefined;
+  /** The codes of the errors that have been logged. */
+  private readonly logged = new Set<string>();
+  private readonly reliefs = new Map<string, Promise<void>>();
   private readonly seals = new Map<string, Promise<number>>();
 
   constructor(connection: StreamsConnection) {
@@ -51,23 +59,55 @@ export class Maintainer {
     void this.run();
   }
 
-  /** Notes an append of this process, also one that has yet to commit. */
+  /** Notes an append that a transaction may commit soon. */
+  prepared(bytes: number): void {
+    this.appended(bytes);
+    if (this.sealing === undefined) return;
+    // The seal may precede the commit.
+    this.lateSeal ??= setTimeout(() => {
+      this.lateSeal = undefined;
+      this.appended(SEAL_BYTES);
+    }, LATE_SEAL_MS).unref();
+    this.lateSeal.refresh();
+  }
+
+  /** Notes a committed append of this process. */
   appended(bytes: number): void {
     this.appendedBytes += bytes;
     if (this.appendedBytes >= SEAL_BYTES / 2) this.sealing ??= this.sealSoon();
   }
 
-  /** Seals a part of a head that has grown too large. Never rejects. */
-  async relieve(stream: string): Promise<void> {
-    await this.seal(stream).catch(() => undefined);
+  /** Seals the excess of a head that has grown too large. Never rejects. */
+  relieve(stream: string): Promise<void> {
+    const sealExcess = async () => {
+      const head = await this.connection.query<HeadSummary>(headKey(stream), "summary");
+      for (let left = (head?.bytes ?? 0) - BACKPRESSURE_BYTES / 2; left > 0;)
+        left -= (await this.seal(stream)) || left;
+    };
+    return this.reliefs.getOrInsertComputed(stream, () =>
+      sealExcess()
+        .catch(this.failed)
+        .finally(() => this.reliefs.delete(stream)),
+    );
   }
+
+  /** Every step is tried again, so only an error that time does not cure is logged, once. */
+  private readonly failed = (error: unknown): void => {
+    const { code = "INTERNAL", action } = error instanceof RaftKVError ? error : {};
+    if (action === "retry" || isTerminal(error) || isRestoring(error) || this.logged.has(code))
+      return;
+    this.logged.add(code);
+    const { keyspace } = this.connection;
+    const redacted = `streams ${keyspace.name}: moving or dropping entries failed with ${code}`;
+    keyspace.logWarning(`${redacted}: ${error}`, redacted, {});
+  };
 
   private async sealSoon(): Promise<void> {
     while (this.appendedBytes >= SEAL_BYTES / 2) {
       await pause(SEAL_DELAY_MS, undefined, true);
       this.appendedBytes = 0;
       // After a failure, later appends or the next round try again.
-      await this.sealAll().catch(() => undefined);
+      await this.sealAll().catch(this.failed);
     }
     this.sealing = undefined;
   }
@@ -84,6 +124,7 @@ export class Maintainer {
         await this.connection.keyspace.waitInBackground(SETTINGS_KEY, "value", wait);
       } catch (error) {
         if (isTerminal(error)) break;
+        this.failed(error);
         await pause(RETRY_MS, undefined, true);
       }
     }
@@ -106,7 +147,11 @@ export class Maintainer {
       // New streams must not keep the others from expiring.
       for (let steps = 0; steps < ENROLL_STEPS_MAX && (await connection.enrollNew()); steps++);
       // The leader's clock counts, not this one.
-      const [oldest] = await connection.listDue<HeadSummary>(expiringBefore(TIME_MS_MAX), 1, "summary");
+      const [oldest] = await connection.listDue<HeadSummary>(
+        expiringBefore(TIME_MS_MAX),
+        1,
+        "summary",
+      );
       if (oldest !== undefined && oldest.value.now > keep)
         await this.forEach(expiringBefore(oldest.value.now - keep), drop);
     }
@@ -154,25 +199,29 @@ export class Maintainer {
   }
 }
 
-  function expiringBefore(time: number): DueRange {
+function expiringBefore(time: number): DueRange {
   return { start: [DUE.expiry(0)], end: [DUE.expiry(time)] };
 }
 
 /** Deletes some of a stream's dropped or expired entries. Returns whether there may be more. */
-  export async function dropStep(connection: StreamsConnection, stream: string, keep: number | null): Promise<boolean> {
-    const head = await connection.query<HeadSummary>(headKey(stream), "summary");
-    if (head === undefined) return false;
-    const { oldest, sealed, dropped, processed, now } = head;
-    const expiredBelow = keep === null || keep > now ? START : digits(now - keep, TIME_DIGITS);
-    const ends =
-      oldest === START ? [] : await connection.listSegments(stream, oldest, DROPPED_SEGMENTS_MAX + 1);
-    const deleted = ends
-      .slice(0, DROPPED_SEGMENTS_MAX)
-      .filter((end) => end <= dropped || (end < expiredBelow && end <= processed));
-    const [upTo, next] = [deleted.at(-1) ?? START, ends[deleted.length] ?? START];
-    const isApplied = await connection.transact([
-      [headKey(stream), { type: "drop", oldest, sealed, upTo, next, expiredBelow }],
-      ...deleted.map((end): Write => [["segment", stream, end], { type: "segment", run: null }]),
-    ]);
-    return deleted.length > 0 && (!isApplied || deleted.length === DROPPED_SEGMENTS_MAX);
-  }
+export async function dropStep(
+  connection: StreamsConnection,
+  stream: string,
+  keep: number | null,
+): Promise<boolean> {
+  const head = await connection.query<HeadSummary>(headKey(stream), "summary");
+  if (head === undefined) return false;
+  const { oldest, sealed, dropped, processed, now } = head;
+  const expiredBelow = keep === null || keep > now ? START : digits(now - keep, TIME_DIGITS);
+  const ends =
+    oldest === START ? [] : await connection.listSegments(stream, oldest, DROPPED_SEGMENTS_MAX + 1);
+  const deleted = ends
+    .slice(0, DROPPED_SEGMENTS_MAX)
+    .filter((end) => end <= dropped || (end < expiredBelow && end <= processed));
+  const [upTo, next] = [deleted.at(-1) ?? START, ends[deleted.length] ?? START];
+  const isApplied = await connection.transact([
+    [headKey(stream), { type: "drop", oldest, sealed, upTo, next, expiredBelow }],
+    ...deleted.map((end): Write => [["segment", stream, end], { type: "segment", run: null }]),
+  ]);
+  return deleted.length > 0 && (!isApplied || deleted.length === DROPPED_SEGMENTS_MAX);
+}

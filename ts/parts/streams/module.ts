@@ -37,7 +37,8 @@ export type HeadKey = readonly ["head", stream: string];
 export type SegmentKey = readonly ["segment", stream: string, last: string];
 /** The digest identifies a key of a keyspace that has `streams.hook`. */
 export type AppendedKey = readonly ["appended", digest: string];
-export type StreamsKey = typeof SETTINGS_KEY | typeof RESTORE_KEY | HeadKey | SegmentKey | AppendedKey;
+export type StreamsKey =
+  typeof SETTINGS_KEY | typeof RESTORE_KEY | HeadKey | SegmentKey | AppendedKey;
 
 export const SETTINGS_KEY = "settings";
 /** The module's `restoreMarker`. */
@@ -79,7 +80,7 @@ export type StreamsQuery =
   | { readonly segmentsOfMs: number };
 
 /** The answer to `"summary"`. */
-export interface HeadSummary extends Pick<Head, "last" | "sealed" | "dropped" | "oldest"> {
+export interface HeadSummary extends Pick<Head, "last" | "sealed" | "dropped" | "oldest" | "bytes"> {
   readonly length: number;
   readonly processed: string;
   readonly isRemoved: boolean;
@@ -105,8 +106,8 @@ type StreamsValue = Head | Settings | Appended | string | number;
 /** Fails every call while a restore writes the keys, which it does in any order. */
 export const RESTORING = "the streams are being restored";
 
-/** Above this size of a head, `append` resolves only after a seal. */
-const BACKPRESSURE_BYTES: number = 8 * 1024 * 1024;
+/** Above this size of a head, `append` resolves only once the excess is sealed. */
+export const BACKPRESSURE_BYTES: number = 8 * 1024 * 1024;
 
 function isAdd(command: unknown): boolean {
   return (command as StreamsCommand | null)?.type === "add";
@@ -215,10 +216,20 @@ function changeHead(
 }
 
 function queryHead(head: Head, query: StreamsQuery, now: number): unknown {
-  const { last, sealed, dropped, oldest, isRemoved } = head;
+  const { last, sealed, dropped, oldest, isRemoved, bytes } = head;
   if (query === "summary") {
     const [length, processed] = [countAfter(head, dropped), processedUpTo(head)];
-    return { last, sealed, dropped, oldest, isRemoved, length, processed, now } satisfies HeadSummary;
+    return {
+      last,
+      sealed,
+      dropped,
+      oldest,
+      isRemoved,
+      bytes,
+      length,
+      processed,
+      now,
+    } satisfies HeadSummary;
   }
   if (typeof query !== "object" || query === null) throw unknownRequest("query", '"summary"');
   if ("after" in query) {

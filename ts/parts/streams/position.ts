@@ -58,6 +58,10 @@ export function later(a: string, b: string): string {
   return a > b ? a : b;
 }
 
+export function earlier(a: string, b: string): string {
+  return later(a, b) === a ? b : a;
+}
+
 export function isPosition(given: unknown): given is string {
   return typeof given === "string" && POSITION.test(given);
 }

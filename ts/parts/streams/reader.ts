@@ -34,7 +34,8 @@ export async function readPage(
     if (head === undefined) return { records: [], last: START };
     const { last, sealed, dropped, run } = head;
     if (after !== START && after < dropped) {
-      const problem = "were dropped by retention, or removed. Omit after to start at the oldest one";
+      const problem =
+        "were dropped by retention, or removed. Omit after to start at the oldest one";
       throw historyGone(connection, problem);
     }
     // Retention has overtaken a reader that starts at the oldest entry. It stops at the head.
@@ -44,7 +45,10 @@ export async function readPage(
     const records = decodeRuns(runs, from);
     if (records.length > 0 || from >= last) return { records, last };
   }
-  throw historyGone(connection, "are missing, as after an incomplete restore. Restore the streams again, or remove this one");
+  throw historyGone(
+    connection,
+    "are missing, as after an incomplete restore. Restore the streams again, or remove this one",
+  );
 }
 
 async function readSegments(
@@ -54,7 +58,9 @@ async function readSegments(
 ): Promise<(string | undefined)[]> {
   // No position lies between `after` and this.
   const ends = await connection.listSegments(stream, `${after} `, PAGE_SEGMENTS_MAX);
-  return Promise.all(ends.map((end) => connection.query<string>(["segment", stream, end], "value")));
+  return Promise.all(
+    ends.map((end) => connection.query<string>(["segment", stream, end], "value")),
+  );
 }
 
 /** Stops at a gap, since segments may be dropped while they are read. */

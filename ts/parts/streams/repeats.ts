@@ -19,7 +19,9 @@ export const REPEATED = "the change has already been appended";
 export function isRepeat(appended: Appended | undefined, stamp: ChangeStamp): boolean {
   const [, time, writer, number] = stamp;
   if (appended === undefined || time > appended.time) return false;
-  return time < appended.time || appended.writers.some(([it, last]) => it === writer && number <= last);
+  return (
+    time < appended.time || appended.writers.some(([it, last]) => it === writer && number <= last)
+  );
 }
 
 /** Records a key's next changes. Throws if one is a repeat. */

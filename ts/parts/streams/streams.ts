@@ -1,6 +1,12 @@
 /** The public API of streams. */
 import type { ConsumerStatus, StreamsStatus } from "../../admin/streams/types.ts";
-import { checkArguments, checkNotTimestamp, checkOptions, invalidOption, optionError } from "../../base/validation.ts";
+import {
+  checkArguments,
+  checkNotTimestamp,
+  checkOptions,
+  invalidOption,
+  optionError,
+} from "../../base/validation.ts";
 import { failsToIterate, guardArguments, throws } from "../../calls/argument-guards.ts";
 import { callError, refuse } from "../../calls/call.ts";
 import { duration } from "../../config/options/backup-options.ts";
@@ -94,7 +100,9 @@ export class Streams<Entry = unknown> extends StreamsAdmin {
     try {
       const encoded = encodeFor(stream, entry);
       if (options !== undefined) return this.appender.appendAlone(stream, encoded, options);
-      return this.connection.keyspace.traceWrite("append", () => this.appender.append(stream, encoded));
+      return this.connection.keyspace.traceWrite("append", () =>
+        this.appender.append(stream, encoded),
+      );
     } catch (error) {
       return refuse(error);
     }
@@ -116,7 +124,7 @@ export class Streams<Entry = unknown> extends StreamsAdmin {
   appendCommand(stream: string, entry: Entry): AppendCommand {
     const entries = encodeFor(stream, entry);
     this.flush(stream);
-    this.maintainer.appended(entries.length);
+    this.maintainer.prepared(entries.length);
     const command = { type: "add", count: 1, entries };
     return [this.connection.keyspace, headKey(stream), command] as unknown as AppendCommand;
   }
@@ -173,7 +181,11 @@ export class Streams<Entry = unknown> extends StreamsAdmin {
    * @returns The consumer, which runs until it or the node is closed.
    * @throws `INVALID_OPTION` if an argument is invalid.
    */
-  consume(name: string, handler: StreamHandler<Entry>, options: ConsumeOptions = {}): StreamConsumer {
+  consume(
+    name: string,
+    handler: StreamHandler<Entry>,
+    options: ConsumeOptions = {},
+  ): StreamConsumer {
     checkName("The consumer's name", name);
     if (typeof handler !== "function") throw invalidOption("The handler", handler, "a function");
     return new StreamConsumer(this.connection, name, handler, options);
@@ -229,7 +241,8 @@ guardArguments(Streams, "streams", {
   append: { takes: "stream, entry, options", remedy: "Append each entry with a call of its own." },
   appendCommand: {
     takes: "stream, entry",
-    remedy: "Spread its result into the transaction: tx.command(...streams.appendCommand(stream, entry)).",
+    remedy:
+      "Spread its result into the transaction: tx.command(...streams.appendCommand(stream, entry)).",
     fails: throws,
   },
   read: { takes: "stream, options", fails: failsToIterate },
@@ -259,7 +272,9 @@ export async function openStreams<Entry = unknown>(
   checkOptions(options, ["kv", "policy", "keep"]);
   const keep = checkKeep(options.keep);
   return withKv(options, async (kv) => {
-    const keyspace = await kv.openKeyspace(name, streamsModule, null, options.policy, { ordered: true });
+    const keyspace = await kv.openKeyspace(name, streamsModule, null, options.policy, {
+      ordered: true,
+    });
     const connection = new StreamsConnection(kv, keyspace);
     if (keep !== undefined) await storeKeep(connection, keep);
     const byName = maintainers.getOrInsertComputed(kv, () => new Map());
@@ -304,7 +319,8 @@ function checkRead(
   checkName("The stream", stream);
   checkOptions(options, ["after", "follow", "limit", "signal"]);
   const { follow = false, limit = Number.POSITIVE_INFINITY } = options;
-  if (typeof follow !== "boolean") throw invalidOption("The option follow", follow, "true or false");
+  if (typeof follow !== "boolean")
+    throw invalidOption("The option follow", follow, "true or false");
   if (limit !== Number.POSITIVE_INFINITY && !(Number.isSafeInteger(limit) && limit >= 0))
     throw invalidOption("The option limit", limit, "a whole number");
   const { signal = new AbortController().signal } = resolveCallOptions({ signal: options.signal });

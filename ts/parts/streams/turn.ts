@@ -1,6 +1,7 @@
 /** One process's turn on one stream: from the claim, through the handler's calls, to the release. */
-import type { StreamRecord } from "./blocks.ts";
+
 import { RaftKVError } from "../../node/core-api.ts";
+import type { StreamRecord } from "./blocks.ts";
 import { headKey, type StreamsConnection } from "./connection.ts";
 import type { Advance, Lease } from "./leases.ts";
 import { readPage } from "./reader.ts";
@@ -103,7 +104,11 @@ export class Turn {
     }
   }
 
-  private async advance({ token }: Lease, done: string, next: Advance["next"]): Promise<Lease | null> {
+  private async advance(
+    { token }: Lease,
+    done: string,
+    next: Advance["next"],
+  ): Promise<Lease | null> {
     const { connection, lease } = this.ports;
     const sentAt = performance.now();
     const command = { type: "advance", id: this.id, token, done, next, lease } as const;

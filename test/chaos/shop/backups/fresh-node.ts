@@ -36,7 +36,12 @@ export interface Verdict {
 type Node = ReturnType<typeof createNode>;
 
 /** After a jump, a shard's clock stays ahead of a fresh node's, and so do its deadlines. */
-const TIMED = ["every alarm fires", "every TTL ends", "every job runs", "every count is appended and consumed"];
+const TIMED = [
+  "every alarm fires",
+  "every TTL ends",
+  "every job runs",
+  "every count is appended and consumed",
+];
 const UNTIMED = Object.fromEntries(Object.entries(SETTLED).filter(([it]) => !TIMED.includes(it)));
 
 /** @param folder - The folder with the journals of the shop that was copied. */

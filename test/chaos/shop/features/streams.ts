@@ -26,7 +26,9 @@ function count(caller: Caller): Promise<void> {
   const tally = anyOf(TALLIES);
   return caller.shop.kv.transaction(async (tx) => {
     const count = await tx.at(tallies, tally).add();
-    await tx.command(...streams.appendCommand(streamsOf(tally).direct, { count, padding: PADDING }));
+    await tx.command(
+      ...streams.appendCommand(streamsOf(tally).direct, { count, padding: PADDING }),
+    );
   });
 }
 

@@ -173,7 +173,17 @@ export class HookEventPage {
             ...readValueAndSize(r, skips || isRestored),
           ];
     if (isRestored) return this.readCall(rest, key, false);
-    return { argument, ret, before, sizeBefore, left, sizeAfter, hasEnded, alarm, ...(stamp && { stamp }) };
+    return {
+      argument,
+      ret,
+      before,
+      sizeBefore,
+      left,
+      sizeAfter,
+      hasEnded,
+      alarm,
+      ...(stamp && { stamp }),
+    };
   }
 
   private follow(key: unknown): [unknown, number, unknown, number] {
