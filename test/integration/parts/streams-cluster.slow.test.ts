@@ -7,7 +7,7 @@ import { createTestCluster } from "../../../ts/tools/testing/index.ts";
 import { newClient } from "../clients/members.ts";
 import { range } from "../node/listing/support.ts";
 import { openNode, scratchDirectory } from "../node/support/nodes.ts";
-import { sleep } from "../node/support/waiting.ts";
+import { sleep, waitForShards } from "../node/support/waiting.ts";
 import { entries, padded, records, storedKeys, until } from "./streams-harness.ts";
 
 const HOUR = 3_600_000;
@@ -27,6 +27,11 @@ const Switch = defineModel({
     it.isOn = !it.isOn;
   },
 });
+
+async function reshard(node: Pick<RaftKVNode, "kv">, keyspace: string, minShards: number) {
+  await node.kv.setKeyspacePolicy(keyspace, { ...POLICY, minShards });
+  await waitForShards(node, keyspace, minShards);
+}
 
 /** While `stuck.is`, the key "stuck" keeps the delivery mark back, so every later event is repeated. */
 async function openSwitches(
@@ -80,9 +85,9 @@ it("appends each change once, although failovers, splits and merges repeat the h
   };
   for (const fault of [
     failOver,
-    () => cluster.split("switches"),
+    () => reshard(running(), "switches", 2),
     failOver,
-    async () => cluster.merge("switches", (await running().kv.shards("switches"))[1]!.name),
+    () => reshard(running(), "switches", 1),
   ]) {
     await change();
     calls.mockClear();
@@ -124,7 +129,7 @@ it("hands a crashed process's stream to a client, which also appends, follows an
   await cluster.kill(victim);
   await append(100);
   await until(() => expect([seen, signal.aborted]).toEqual([range(0, 200), true]));
-  await cluster.split("changes");
+  await reshard(cluster.nodes.find((it) => it.running)!, "changes", 3);
   await append(200);
   expect((await following).map(([at]) => at)).toEqual(range(0, 300));
   await Promise.all(range(0, 20).map((at) => streams.append(`s${at}`, padded(300 + at))));
@@ -228,8 +233,8 @@ it("keeps a backlog that exceeds the memory out of the head, and delivers it", a
     durability: "buffered",
   });
   const streams = await openStreams<[number, string]>("changes", { kv });
-  for (let from = 0; from < 1_000; from += 200)
-    await Promise.all(range(from, from + 200).map((at) => streams.append("a", padded(at, 64_000))));
+  for (let from = 0; from < 1_000; from += 20)
+    await Promise.all(range(from, from + 20).map((at) => streams.append("a", padded(at, 64_000))));
   await until(async () =>
     expect(await kv.query("changes", ["head", "a"], { segmentsOfMs: HOUR })).toEqual([]),
   );

@@ -107,7 +107,7 @@ type StreamsValue = Head | Settings | Appended | string | number;
 export const RESTORING = "the streams are being restored";
 
 /** Above this size of a head, `append` resolves only once the excess is sealed. */
-export const BACKPRESSURE_BYTES: number = 8 * 1024 * 1024;
+export const BACKPRESSURE_BYTES: number = 4 * 1024 * 1024;
 
 function isAdd(command: unknown): boolean {
   return (command as StreamsCommand | null)?.type === "add";
