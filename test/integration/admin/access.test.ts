@@ -81,6 +81,7 @@ test("read-only routes that expose no keys or values are open to readers", () =>
     new Set([
       ...["/metrics", "/dashboard/stream", "/v1/status", "/v1/nodes", "/v1/groups", "/v1/top"],
       ...["/v1/keyspaces", "/v1/shards", "/v1/safe-to-stop", "/v1/sysdump", "/v1/queues"],
+      "/v1/streams",
     ]),
   );
 });

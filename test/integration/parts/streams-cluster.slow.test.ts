@@ -236,7 +236,7 @@ it("keeps a backlog that exceeds the memory out of the head, and delivers it", a
   for (let from = 0; from < 1_000; from += 20)
     await Promise.all(range(from, from + 20).map((at) => streams.append("a", padded(at, 64_000))));
   await until(async () =>
-    expect(await kv.query("changes", ["head", "a"], { segmentsOfMs: HOUR })).toEqual([]),
+    expect(await kv.query("changes", "head a", { segmentsOfMs: HOUR })).toEqual([]),
   );
   const seen: number[] = [];
   await using _ = streams.consume("c", (batch) => seen.push(...batch.map(({ entry }) => entry[0])));

@@ -166,7 +166,7 @@ describe("appending and reading", () => {
       [() => openStreams("other", { kv, keep: "7" }), "INVALID_OPTION", /with its unit/],
       [() => openStreams("other", { kv, keep: Date.now() }), "INVALID_OPTION", /keep/],
       [() => openStreams("store", { kv }), "INVALID_MODULE", /store/],
-      [() => kv.command("changes", ["head", "a"], { type: "append" }), "COMMAND_FAILED", /unknown/],
+      [() => kv.command("changes", "head a", { type: "append" }), "COMMAND_FAILED", /unknown/],
     ];
     for (const [call, code, message] of cases)
       await expect(Promise.try(call), String(call)).rejects.toMatchObject({

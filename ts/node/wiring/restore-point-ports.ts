@@ -26,6 +26,8 @@ import { QUEUE_KIND, STREAMS_KIND } from "./queue-source.ts";
 const TRANSIENT_KINDS: readonly unknown[] = ["locks", "messages", "presence"];
 /** The key that opening a queue creates. It also holds the first jobs. */
 const QUEUE_HEAD = "queue";
+/** The key that opening streams or starting a consumer creates. */
+const STREAMS_SETTINGS = "settings";
 
 /** Implements `PointSchedulerPorts`. */
 export function restorePointPorts(
@@ -107,9 +109,8 @@ async function hasData(admin: AdminPorts, signal: AbortSignal): Promise<boolean>
       const counts = await admin.query(name, QUEUE_HEAD, "counts");
       if (Object.values(counts ?? {}).some((it) => typeof it === "number" && it > 0)) return true;
     } else if (builtIn?.kind === STREAMS_KIND) {
-      // Opening the streams creates their settings, whose key is no array.
       for await (const { entries } of scanEntries(source, keyspace, signal))
-        if (entries.some(({ key }) => Array.isArray(key))) return true;
+        if (entries.some(({ key }) => key !== STREAMS_SETTINGS)) return true;
     } else for await (const _ of scanEntries(source, keyspace, signal)) return true;
   }
   return false;

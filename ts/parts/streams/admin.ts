@@ -1,10 +1,10 @@
 /** What applications and operators can inspect and remove. */
 import type { ConsumerStatus, StreamsStatus } from "../../admin/streams/types.ts";
 import { failsToIterate, guardArguments } from "../../calls/argument-guards.ts";
-import { dueFor, headKey, type StreamsConnection } from "./connection.ts";
+import { dueFor, headKey, type StreamsConnection, streamOf } from "./connection.ts";
 import { DUE } from "./head.ts";
 import { dropStep } from "./maintainer.ts";
-import { type CursorView, type HeadSummary, SETTINGS_KEY } from "./module.ts";
+import { type CursorView, HEAD_PREFIX, type HeadKey, type HeadSummary, SETTINGS_KEY } from "./module.ts";
 import { checkName } from "./names.ts";
 import { START } from "./position.ts";
 import { idOf, type Settings } from "./settings.ts";
@@ -83,9 +83,9 @@ export class StreamsAdmin {
   async *names(): AsyncGenerator<string, void, undefined> {
     const { keyspace, rethrow } = this.connection;
     try {
-      const heads = keyspace.entries({ prefix: ["head"], query: "summary" } as never);
+      const heads = keyspace.entries({ prefix: HEAD_PREFIX, query: "summary" } as never);
       for await (const { key, value } of heads)
-        if (!(value as unknown as HeadSummary).isRemoved) yield key[1] as string;
+        if (!(value as unknown as HeadSummary).isRemoved) yield streamOf(key as HeadKey);
     } catch (error) {
       rethrow(error);
     }
@@ -135,7 +135,7 @@ export class StreamsAdmin {
     const cursors = new Map<string, CursorView>();
     for (const range of [{ prefix: [DUE.enroll] as [string] }, dueFor(id)]) {
       for await (const { key, value } of this.connection.allDue<CursorView>(range, { cursor: id }))
-        cursors.set(key[1], value);
+        cursors.set(key, value);
     }
     const status = { name, lag: 0, streamsBehind: 0, streamsFailing: 0 };
     for (const { lag, failures } of cursors.values()) {

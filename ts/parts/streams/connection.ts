@@ -10,6 +10,7 @@ import {
 } from "../../node/core-api.ts";
 import { DUE, OUTDATED } from "./head.ts";
 import {
+  HEAD_PREFIX,
   type HeadKey,
   RESTORE_KEY,
   RESTORING,
@@ -41,7 +42,11 @@ const TERMINAL_CODES: ReadonlySet<string> = new Set([
 const ENROLLED_STREAMS_MAX = 500;
 
 export function headKey(stream: string): HeadKey {
-  return ["head", stream];
+  return `${HEAD_PREFIX}${stream}`;
+}
+
+export function streamOf(head: HeadKey): string {
+  return head.slice(HEAD_PREFIX.length);
 }
 
 /** The streams in which a consumer has unprocessed entries, in the order of their `readyAt`. */
@@ -152,7 +157,7 @@ export class StreamsConnection {
     if (enrolled === version) return;
     const command = { type: "enroll", version, ids: consumers.map(([, id]) => id), ifNew: false };
     await this.keyspace
-      .commandOnAllKeys(command as StreamsCommand, { prefix: ["head"] } as never)
+      .commandOnAllKeys(command as StreamsCommand, { prefix: HEAD_PREFIX } as never)
       .catch(this.rethrow);
     await this.command(SETTINGS_KEY, { type: "enrolled", version });
   }

@@ -7,7 +7,7 @@ import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { LogRateLimiter } from "../../config/logging/rate-limit.ts";
 import { RaftKVError } from "../../node/core-api.ts";
 import type { StreamRecord } from "./blocks.ts";
-import { dueFor, isRestoring, isTerminal, type StreamsConnection } from "./connection.ts";
+import { dueFor, isRestoring, isTerminal, type StreamsConnection, streamOf } from "./connection.ts";
 import { type CursorView, SETTINGS_KEY } from "./module.ts";
 import { CONSUMERS_MAX, idOf, type Settings } from "./settings.ts";
 import { type ConsumeContext, Turn, type TurnPorts } from "./turn.ts";
@@ -171,11 +171,12 @@ export class StreamConsumer {
     if (id !== known) heads = await list(id);
     this.nextReadyMs = Number.POSITIVE_INFINITY;
     for (const { key, value } of heads) {
+      const stream = streamOf(key);
       if (this.ports.isClosing()) return;
       // Its release may have woken this search before its turn learns of it.
-      if (turns.has(key[1])) this.skipped.add(key[1]);
+      if (turns.has(stream)) this.skipped.add(stream);
       else if (value.waitMs > 0) this.nextReadyMs = Math.min(this.nextReadyMs, value.waitMs);
-      else if (turns.size < concurrency) this.start(id, key[1]);
+      else if (turns.size < concurrency) this.start(id, stream);
       else this.nextReadyMs = 0;
     }
     await connection.enrollNew();

@@ -10,6 +10,7 @@ import {
   isRestoring,
   isTerminal,
   type StreamsConnection,
+  streamOf,
   type Write,
 } from "./connection.ts";
 import { DUE, SEAL_BYTES, type Segment } from "./head.ts";
@@ -162,7 +163,7 @@ export class Maintainer {
   private async forEach(range: DueRange, work: (stream: string) => Promise<void>): Promise<void> {
     let streams: string[] = [];
     for await (const { key } of this.connection.allDue(range)) {
-      if (streams.push(key[1]) < LISTED_STREAMS_MAX) continue;
+      if (streams.push(streamOf(key)) < LISTED_STREAMS_MAX) continue;
       await readAll(streams, STREAMS_IN_FLIGHT_MAX, work);
       streams = [];
     }

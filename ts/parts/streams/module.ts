@@ -33,13 +33,15 @@ import {
   type SettingsCommand,
 } from "./settings.ts";
 
-export type HeadKey = readonly ["head", stream: string];
+/** A string, which an append finds faster than an array. */
+export type HeadKey = `${typeof HEAD_PREFIX}${string}`;
 export type SegmentKey = readonly ["segment", stream: string, last: string];
 /** The digest identifies a key of a keyspace that has `streams.hook`. */
 export type AppendedKey = readonly ["appended", digest: string];
 export type StreamsKey =
   typeof SETTINGS_KEY | typeof RESTORE_KEY | HeadKey | SegmentKey | AppendedKey;
 
+export const HEAD_PREFIX = "head ";
 export const SETTINGS_KEY = "settings";
 /** The module's `restoreMarker`. */
 export const RESTORE_KEY = "restore";
@@ -109,6 +111,10 @@ export const RESTORING = "the streams are being restored";
 /** Above this size of a head, `append` resolves only once the excess is sealed. */
 export const BACKPRESSURE_BYTES: number = 4 * 1024 * 1024;
 
+function isHeadKey(key: unknown): boolean {
+  return typeof key === "string" && key.startsWith(HEAD_PREFIX);
+}
+
 function isAdd(command: unknown): boolean {
   return (command as StreamsCommand | null)?.type === "add";
 }
@@ -131,7 +137,7 @@ export const streamsModule: ValuePerKey<
   whileRestoring: () => ({ ...streamsModule, command: refuse, query: refuse }),
   command(before, _size, key, command, context) {
     if (typeof command !== "object" || command === null) throw unknownRequest("command");
-    if (key[0] === "head")
+    if (isHeadKey(key))
       return runOnHead(before as Head | undefined, command as HeadCommand, context);
     if (key[0] === "segment" && command.type === "segment") {
       const { run } = command;
@@ -147,7 +153,7 @@ export const streamsModule: ValuePerKey<
     throw unknownRequest("command");
   },
   query(value, _size, key, query, { now }) {
-    if (key[0] === "head") return [queryHead(value as Head, query, now), 1];
+    if (isHeadKey(key)) return [queryHead(value as Head, query, now), 1];
     if (query === "value") return [value, 1];
     throw unknownRequest("query", '"value"');
   },

@@ -204,7 +204,10 @@ export class Streams<Entry = unknown> extends StreamsAdmin {
    * await kv.openKeyspace("orders", Order, { hook: changes.hook(([tenant]) => tenant) });
    * ```
    */
-  hook<Key = KeyOf<Entry>, Value = ValueOf<Entry>>(
+  hook<
+    Key = Entry extends KeyChange<infer Known> ? Known : unknown,
+    Value = Entry extends KeyChange<unknown, infer Known> ? Known : unknown,
+  >(
     streamOf: StreamOf<Key, Value>,
   ): StreamHook<Key, Value> {
     if (typeof streamOf !== "function")
@@ -231,11 +234,6 @@ export class Streams<Entry = unknown> extends StreamsAdmin {
 
 /** The hook of {@link Streams.hook}. It fits a keyspace with these keys and values. */
 export type StreamHook<Key, Value> = Pick<LeaderHook<Value, Key>, "untilDone" | "onValueExpired">;
-
-/** The keys of the changes that are a stream's entries, if its type says so. */
-export type KeyOf<Entry> = Entry extends KeyChange<infer Key> ? Key : unknown;
-/** The same for their values. */
-export type ValueOf<Entry> = Entry extends KeyChange<unknown, infer Value> ? Value : unknown;
 
 guardArguments(Streams, "streams", {
   append: { takes: "stream, entry, options", remedy: "Append each entry with a call of its own." },

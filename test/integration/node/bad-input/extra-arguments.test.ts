@@ -120,8 +120,8 @@ const texts = globSync(`${SOURCES}/${FOLDERS}/*.ts`).map((file) =>
   ),
 );
 const entries = ["index.ts", "parts/index.ts", "tools/testing/index.ts"];
-// These two are public through an interface and a subclass.
-const names = ["Node", "QueueAdmin", ...entries.flatMap((it) => exportsOf(join(SOURCES, it)))];
+// These are public through an interface or a subclass.
+const names = ["Node", "QueueAdmin", "StreamsAdmin", ...entries.flatMap((it) => exportsOf(join(SOURCES, it)))];
 
 /** The most parameters that each public method has in any overload, by "Class.method". */
 const methods = new Map<string, number>();
