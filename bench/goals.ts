@@ -11,6 +11,8 @@ export interface RatioGoal {
   readonly other: string;
   /** The minimum ratio. */
   readonly ratio: number;
+  /** The size of the values. Default: `BYTES`. */
+  readonly bytes?: number;
 }
 
 /** Goals hold for values of this size. */
@@ -45,15 +47,21 @@ export const RATIO_GOALS: readonly RatioGoal[] = [
   ...goals("queue-backlog", "add and process a job", { "empty queue": { 64: 0.8 } }),
   ...goals("queue-backlog", "add a job", { "empty queue": { 64: 0.8 } }),
   ...goals("cluster", "set", { "etcd, 3 members": { 1: 3, 64: 20, 1024: 60 } }),
+  ...[
+    ...goals("streams", "append to one stream", { "Redis XADD, WAIT 1": { 96: 1 } }),
+    ...goals("streams", "append to 1000 streams", { "Redis XADD, WAIT 1": { 96: 1 } }),
+    ...goals("streams", "checkout with `atomic`", { "with a job": { 96: 1 } }),
+    ...goals("streams", "checkout with a callback", { "with a job": { 96: 1 } }),
+  ].map((goal) => ({ ...goal, bytes: 100 })),
 ];
 
 /** The goal relative to this entry, if any. */
 export function goalOf(workload: string, one: Case, { name }: Entry): RatioGoal | undefined {
-  if (one.bytes !== BYTES) return undefined;
   return RATIO_GOALS.find(
     (goal) =>
       goal.workload === workload &&
       goal.what === one.what &&
+      (goal.bytes ?? BYTES) === one.bytes &&
       goal.clients === one.clients &&
       goal.other === name,
   );

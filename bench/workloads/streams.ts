@@ -165,7 +165,12 @@ export const streams: Workload = {
     const values = await catchUpRates(context, backlog);
     const xadd = cases[0]?.entries[1]?.summary.perSecond;
     const what = `a consumer catching up on ${context.extent.manyKeys} entries`;
-    const catchUp: Measure = { what, unit: "/s", values, ...(xadd && { minimum: Math.round(2 * xadd) }) };
+    const catchUp: Measure = {
+      what,
+      unit: "/s",
+      values,
+      ...(xadd && { minimum: Math.round(2 * xadd) }),
+    };
     cases.push(...(await compareCheckouts(context, kv, otherCpu)));
     return { cases, measures: [catchUp] };
   },

@@ -28,7 +28,9 @@ export async function storedKeys(
   streams: Streams<never> | object,
   kind: "head" | "segment" | "appended",
 ): Promise<number> {
-  return Reflect.get(streams, "connection").keyspace.count({ prefix: kind === "head" ? "head " : [kind] });
+  return Reflect.get(streams, "connection").keyspace.count({
+    prefix: kind === "head" ? "head " : [kind],
+  });
 }
 
 /** An entry of about this many bytes that carries a number. */

@@ -4,7 +4,13 @@ import { failsToIterate, guardArguments } from "../../calls/argument-guards.ts";
 import { dueFor, headKey, type StreamsConnection, streamOf } from "./connection.ts";
 import { DUE } from "./head.ts";
 import { dropStep } from "./maintainer.ts";
-import { type CursorView, HEAD_PREFIX, type HeadKey, type HeadSummary, SETTINGS_KEY } from "./module.ts";
+import {
+  type CursorView,
+  HEAD_PREFIX,
+  type HeadKey,
+  type HeadSummary,
+  SETTINGS_KEY,
+} from "./module.ts";
 import { checkName } from "./names.ts";
 import { START } from "./position.ts";
 import { idOf, type Settings } from "./settings.ts";

@@ -82,7 +82,8 @@ export type StreamsQuery =
   | { readonly segmentsOfMs: number };
 
 /** The answer to `"summary"`. */
-export interface HeadSummary extends Pick<Head, "last" | "sealed" | "dropped" | "oldest" | "bytes"> {
+export interface HeadSummary
+  extends Pick<Head, "last" | "sealed" | "dropped" | "oldest" | "bytes"> {
   readonly length: number;
   readonly processed: string;
   readonly isRemoved: boolean;

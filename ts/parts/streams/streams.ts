@@ -207,9 +207,7 @@ export class Streams<Entry = unknown> extends StreamsAdmin {
   hook<
     Key = Entry extends KeyChange<infer Known> ? Known : unknown,
     Value = Entry extends KeyChange<unknown, infer Known> ? Known : unknown,
-  >(
-    streamOf: StreamOf<Key, Value>,
-  ): StreamHook<Key, Value> {
+  >(streamOf: StreamOf<Key, Value>): StreamHook<Key, Value> {
     if (typeof streamOf !== "function")
       throw invalidOption("The argument of hook", streamOf, "a function from a key to its stream");
     const writer = new ChangeWriter(this.connection, this.maintainer);

@@ -264,13 +264,13 @@ export type PlainModule<M> = M extends {
   : never;
 
 /**
- * @internal Identifies a change, whichever leader or shard reports it. A key's stamps never go back
+ * Identifies a change, whichever leader or shard reports it. A key's stamps never go back
  * in time, and those of one writer have growing numbers. `source` differs between keyspaces and
  * clusters.
  */
 export type ChangeStamp = readonly [source: string, time: number, writer: string, number: number];
 
-/** @internal What a command, an alarm or an expiry did to a key. */
+/** What a command, an alarm or an expiry did to a key. */
 export interface StampedChange {
   readonly key: unknown;
   readonly before: unknown;

@@ -121,7 +121,12 @@ const texts = globSync(`${SOURCES}/${FOLDERS}/*.ts`).map((file) =>
 );
 const entries = ["index.ts", "parts/index.ts", "tools/testing/index.ts"];
 // These are public through an interface or a subclass.
-const names = ["Node", "QueueAdmin", "StreamsAdmin", ...entries.flatMap((it) => exportsOf(join(SOURCES, it)))];
+const names = [
+  "Node",
+  "QueueAdmin",
+  "StreamsAdmin",
+  ...entries.flatMap((it) => exportsOf(join(SOURCES, it))),
+];
 
 /** The most parameters that each public method has in any overload, by "Class.method". */
 const methods = new Map<string, number>();
