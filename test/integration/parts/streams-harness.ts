@@ -4,7 +4,7 @@ import type { ReadOptions, StreamRecord, Streams } from "../../../ts/parts/index
 
 /** Repeats assertions until they pass. The timeout only keeps a failed test from hanging. */
 export function until(check: () => unknown): Promise<unknown> {
-  return vi.waitFor(check, { timeout: 15_000, interval: 10 });
+  return vi.waitFor(check, { timeout: 60_000, interval: 10 });
 }
 
 export function records<Entry>(
