@@ -11,7 +11,7 @@ declare module "../journal.ts" {
 }
 
 /** Makes the heads fill up and be sealed. */
-const PADDING = "x".repeat(4_000);
+const PADDING = "x".repeat(1_000);
 const FAILING_SHARE = 0.1;
 const LEASE_MS = 2_000;
 const CLOSED_POLL_MS = 100;
