@@ -12,6 +12,7 @@ import { operationRoutes } from "../../../ts/admin/http/operations.ts";
 import { queueRoutes } from "../../../ts/admin/http/queues.ts";
 import type { Access, Route } from "../../../ts/admin/http/route.ts";
 import { AdminServer } from "../../../ts/admin/http/server.ts";
+import { streamsRoutes } from "../../../ts/admin/http/streams.ts";
 import { resolveAdmin, resolveDashboard } from "../../../ts/config/options/admin-options.ts";
 import type { AdminSettings } from "../../../ts/config/options/admin-settings.ts";
 import type { AdminOptions } from "../../../ts/index.ts";
@@ -67,6 +68,7 @@ test("read-only routes that expose no keys or values are open to readers", () =>
   const routes = [
     ...operationRoutes({} as AdminFunctions),
     ...queueRoutes(none),
+    ...streamsRoutes(none),
     ...dataRoutes(none),
     ...backupRoutes(none, none, none),
     ...healthRoutes({ metrics: none, readiness: none }),
