@@ -24,6 +24,7 @@ import type { ConflictChecks } from "./backup/conflicts.ts";
 import type { ShardIdCalls } from "./backup/shard-ids.ts";
 import type { ValuePreview } from "./browse-types.ts";
 import type { NodeReports } from "./reports/reports.ts";
+import type { StreamsMonitor } from "./streams/monitor.ts";
 import type { ShardInformation } from "./types.ts";
 
 /** Up to a limit of a keyspace's keys, and their total number. */
@@ -86,6 +87,8 @@ export interface AdminPorts {
   readonly shardIds: ShardIdCalls;
   readonly spool: Spool;
   readonly schedules: ScheduleReads;
+  /** Absent from the ports that a node uses for its own work. */
+  readonly streams?: StreamsMonitor;
   readonly indexes: IndexPorts;
   /** This node's configuration warnings. */
   readonly warnings: readonly string[];

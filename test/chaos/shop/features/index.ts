@@ -16,6 +16,7 @@ import { rename } from "./rename.ts";
 import { schemas } from "./schemas.ts";
 import { slips } from "./slips.ts";
 import { snapshots } from "./snapshots.ts";
+import { streams } from "./streams.ts";
 import { tags } from "./tags.ts";
 import { upgrade } from "./upgrade.ts";
 import { watches } from "./watches.ts";
@@ -37,6 +38,7 @@ export const FEATURES: readonly Feature[] = [
   schemas,
   slips,
   snapshots,
+  streams,
   tags,
   upgrade,
   watches,

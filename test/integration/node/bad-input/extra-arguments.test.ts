@@ -36,6 +36,7 @@ async function openAll(cluster: testing.TestCluster) {
   const locks = await parts.openLocks("locks", { kv });
   const presence = await parts.openPresence("presence", { kv });
   const queue = await parts.openQueue("queue", { kv });
+  const streams = await parts.openStreams("streams", { kv });
   const handles = {
     AdminFunctions: fleet.admin,
     AtomicOperation: kv.atomic(),
@@ -59,6 +60,9 @@ async function openAll(cluster: testing.TestCluster) {
     Sessions: await parts.openSessions("sessions", { kv, lifetime: 600_000 }),
     Snapshot: view,
     Store: store,
+    StreamConsumer: streams.consume("consumer", () => {}),
+    Streams: streams,
+    StreamsAdmin: streams,
     StoreAtomicOperation: store.atomic(),
     StoreDeferredWrites: store.in(tx).defer,
     StoreIndex: store.index("any"),
@@ -116,8 +120,13 @@ const texts = globSync(`${SOURCES}/${FOLDERS}/*.ts`).map((file) =>
   ),
 );
 const entries = ["index.ts", "parts/index.ts", "tools/testing/index.ts"];
-// These two are public through an interface and a subclass.
-const names = ["Node", "QueueAdmin", ...entries.flatMap((it) => exportsOf(join(SOURCES, it)))];
+// These are public through an interface or a subclass.
+const names = [
+  "Node",
+  "QueueAdmin",
+  "StreamsAdmin",
+  ...entries.flatMap((it) => exportsOf(join(SOURCES, it))),
+];
 
 /** The most parameters that each public method has in any overload, by "Class.method". */
 const methods = new Map<string, number>();
