@@ -254,7 +254,7 @@ test("the read-only token cannot read keys or change anything", async () => {
     const { code, errors } = await raftKv(verb, environment);
     expect([code, errors]).toEqual([
       1,
-      "raft-kv: this token is read-only; this request requires the admin token (ACCESS_DENIED)\n",
+      "raft-kv: this token is for monitoring only; this request requires the admin token (ACCESS_DENIED)\n",
     ]);
   }
 });

@@ -54,7 +54,8 @@ function denialReason(
       : "the data token allows only get, query, command, keys, watch, index reads and queue operations";
   }
   if (tls !== undefined && !hasCertificate(request)) {
-    if (hasReadToken) return "this token is read-only; this request requires a client certificate";
+    if (hasReadToken)
+      return "this token is for monitoring only; this request requires a client certificate";
     const alternative = access === "data" ? "data" : "read-only";
     return `present a client certificate signed by the server's CA, or the ${alternative} token`;
   }
@@ -65,11 +66,11 @@ function denialReason(
   if (!hasReadToken)
     return "the token is missing or wrong: send it as `Authorization: Bearer TOKEN`";
   if (access === "data" && dataToken !== undefined) {
-    return "this token is read-only; this request requires the data token";
+    return "this token is for monitoring only; this request requires the data token";
   }
   return token === undefined
-    ? "this server is read-only: no admin token is configured"
-    : "this token is read-only; this request requires the admin token";
+    ? "this server is for monitoring only: no admin token is configured"
+    : "this token is for monitoring only; this request requires the admin token";
 }
 
 /**
