@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { REPORT_CALL } from "../../../ts/admin/traffic/registry.ts";
+import { READ_LOAD_CALL } from "../../../ts/calls/read/read-load.ts";
 import { createNode, type NodeOptions, openStore, type RaftKVNode } from "../../../ts/index.ts";
 import type { Core } from "../../../ts/node/core/core.ts";
 import { STATUS_CALL } from "../../../ts/node/shared/status-rpc.ts";
@@ -44,10 +45,11 @@ function countMessages({ engine, calls }: Core): () => number {
   const frames = vi.spyOn(engine, "submit").mockClear();
   const values = vi.spyOn(engine, "readValues").mockClear();
   const rpcs = vi.spyOn(calls, "call").mockClear();
+  const periodic = [STATUS_CALL, REPORT_CALL, READ_LOAD_CALL];
   return () =>
     frames.mock.calls.length +
     values.mock.calls.length +
-    rpcs.mock.calls.filter(([, { type }]) => type !== STATUS_CALL && type !== REPORT_CALL).length;
+    rpcs.mock.calls.filter(([, { type }]) => !periodic.includes(type)).length;
 }
 
 /** Sends unawaited increments on all keys in every turn, beside reads and transactions. */

@@ -99,7 +99,8 @@ export class ClientRegistry {
     return this.intervalMs();
   }
 
-  private intervalMs(): number {
+  /** The time that a process should let pass between two reports to this member. */
+  intervalMs(): number {
     return Math.max(REPORT_INTERVAL_MS, this.connected.size * REPORT_INTERVAL_MS_PER_CLIENT);
   }
 }

@@ -91,7 +91,7 @@ class LeasedShard extends LeasedReads {
 
   constructor(group: number, code: ClientCode, node: ClientReadsContext) {
     const { engine, heap, followers } = node;
-    super({ ...code, load: 0, answerMissing: () => undefined }, engine, followers.counts);
+    super({ ...code, group }, engine, followers);
     this.version = code.version;
     this.node = node;
     this.cache = new FollowerCache(engine, group, heap, followers.index);

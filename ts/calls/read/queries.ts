@@ -125,6 +125,7 @@ export class Queries {
       engine,
       remoteLeader: (group) => reads.remoteLeader(group),
       count: (count) => reads.count(count),
+      countLoad: (group, load, missing) => reads.load.add(group, load, missing),
       forward: (key, call, spentMs) => this.forward(key, keyspace.valueQuery, call, spentMs),
     });
   }

@@ -20,6 +20,7 @@ import {
   withOutcome,
 } from "../call.ts";
 import { timeoutOf } from "../load-shedding.ts";
+import { ReadLoadReporter } from "./read-load.ts";
 import {
   type NodeCalls,
   READ_CALL,
@@ -104,6 +105,7 @@ export class Reads {
   private readonly context: ReadsContext;
   private readonly calls: ReadCalls;
   readonly hints: LeaderHints;
+  readonly load: ReadLoadReporter;
   private readonly remote: RemoteReads;
   private waiting = 0;
 
@@ -119,6 +121,7 @@ export class Reads {
     );
     this.remote = new RemoteReads(context.node, this.calls, this.hints, this.clock);
     this.waits = new ChangeNotifications(calls, context.node);
+    this.load = new ReadLoadReporter(calls, (group) => this.remoteLeader(group));
     const queue = new ReadQueue();
     calls.handle(
       READ_CALL,

@@ -17,6 +17,8 @@ export interface ValueReadsContext {
   remoteLeader(group: number): number;
   /** Adds to the node's number of reads in flight. */
   count(reads: number): void;
+  /** Counts an answered read toward its shard's load. */
+  countLoad(group: number, load: number, missing: number): void;
   /** Repeats a read on the regular path. `spentMs` of its timeout are used up. */
   forward(key: unknown, call: CallSettings, spentMs: number): Promise<unknown>;
 }
@@ -85,6 +87,8 @@ export class ValueReads {
     reads.forEach(({ group, key, call, resolve }, at) => {
       if (results !== null && results[at] !== NO_RESULT) {
         this.answered++;
+        const missing = results[at] === undefined ? 1 : 0;
+        this.context.countLoad(group, 1 - missing, missing);
         resolve(results[at]);
         return;
       }

@@ -95,7 +95,7 @@ export class KeyspaceService extends KeyspaceAccess {
     );
     this.shardOptions = new ShardOptions(core, () => this.ports.directory());
     this.reporter = new StatisticsReporter(
-      new NodeReporterPorts(this.ports, keyspaces),
+      new NodeReporterPorts(core, this.ports, keyspaces),
       core.settings,
     );
     this.thresholdChecks = new ThresholdChecks(core, this.reporter);

@@ -103,6 +103,7 @@ export class LocalKeyspace implements KeyspaceReplica {
     this.cleanup = core.host.cleanup;
     this.absence = () => registry.absenceOf(this);
     this.queries = new Queries(core.replicas, core.engine, core.reads, this, core.client.metrics);
+    this.followers.countLoad = (group, load, missing) => core.reads.load.add(group, load, missing);
     if (registry.holdsLeases) this.queries.holdLeases(heapOf(core), this.followers);
   }
 

@@ -1,19 +1,35 @@
 /** Connects the statistics reporter to a node. */
 
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import { READ_LOAD_CALL } from "../../calls/read/read-load.ts";
+import type { RpcHandler } from "../../calls/rpc/node-rpc.ts";
 import type { ReportedShard } from "../../cluster/directory/commands.ts";
 import type { ShardStatistics } from "../../cluster/directory/state.ts";
 import type { Cancel } from "../../cluster/resharding/ports.ts";
 import type { ReporterPorts, ShardSample } from "../../cluster/resharding/reporter.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import type { Core } from "../core/core.ts";
 import type { LocalKeyspaces } from "../keyspaces/local-keyspaces.ts";
+import { ReportedLoad } from "../keyspaces/reported-load.ts";
 import type { NodeWorkflowPorts } from "./workflow-ports.ts";
 
 /** Collects statistics from locally led shards and sends them to the directory. */
 export class NodeReporterPorts implements ReporterPorts {
   private readonly ports: NodeWorkflowPorts;
   private readonly keyspaces: LocalKeyspaces;
+  private readonly reported: ReportedLoad;
 
-  constructor(ports: NodeWorkflowPorts, keyspaces: LocalKeyspaces) {
+  constructor(core: Core, ports: NodeWorkflowPorts, keyspaces: LocalKeyspaces) {
+    this.reported = new ReportedLoad((group) => {
+      const replica = core.host.replica(group);
+      const isLed = replica?.leading === true && replica.machine instanceof NativeShard;
+      return isLed ? (replica.machine as NativeShard).loadPerQueryToMissingKey : undefined;
+    });
+    const take: RpcHandler = (report) => {
+      this.reported.add(report, ports.elapsed());
+      return core.clients.intervalMs();
+    };
+    core.calls.handle(READ_LOAD_CALL, take, { fromClients: true });
     this.ports = ports;
     this.keyspaces = keyspaces;
   }
@@ -32,9 +48,10 @@ export class NodeReporterPorts implements ReporterPorts {
 
   takeFigures(): readonly ShardSample[] {
     const figures: ShardSample[] = [];
+    const reported = this.reported.take(this.elapsed());
     for (const { keyspace, shard, replica } of this.keyspaces.shards.all()) {
       // Reset a follower's load too, or it would accumulate until the follower leads.
-      const load = shard.takeLoad();
+      const load = shard.takeLoad() + (reported.get(replica.group) ?? 0);
       if (!replica.leading) continue;
       const { keys, size } = shard.statistics();
       const { start, end } = shard.range;

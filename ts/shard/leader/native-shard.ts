@@ -202,7 +202,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
     this.keys = new KeyCache(this, index, callers, heap);
     const { followers = new KeyspaceFollowers() } = options;
     this.lookup = new KeyLookup(this, this.keys, followers.index, place);
-    this.localReads = new LocalReads(this, engine, followers.counts);
+    this.localReads = new LocalReads(this, engine, followers);
     this.subscriptions = new Subscriptions((to, hashes) =>
       place.notifyChanged(to, keyspace, hashes),
     );

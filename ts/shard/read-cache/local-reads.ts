@@ -8,13 +8,7 @@ import { restoreOnFailure } from "../cache/failed-queries.ts";
 import { nextDueTime } from "../module/alarms.ts";
 import type { Expiry } from "../module/expiry.ts";
 import type { ValuePerKey } from "../module/module.ts";
-import {
-  isInExpiringQuery,
-  type LoadCounter,
-  queryContext,
-  runQuery,
-  runQueryWithExpiry,
-} from "../module/query.ts";
+import { isInExpiringQuery, queryContext, runQuery, runQueryWithExpiry } from "../module/query.ts";
 import type { Shard } from "../protocol/entry.ts";
 import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
 import type { FollowerIndex, FollowerKey, LeaseHolder } from "./follower-cache.ts";
@@ -57,16 +51,18 @@ export class FollowerReadCounts {
 export class KeyspaceFollowers {
   readonly index: FollowerIndex = new Map();
   readonly counts: FollowerReadCounts = new FollowerReadCounts();
+  /** Passes on to a shard's leader the load of local reads, and how many found no key. */
+  countLoad: (group: number, load: number, missing: number) => void = () => undefined;
 }
 
 /** What a query needs besides its key. */
-export interface QueryCode extends LoadCounter, Pick<HostedShard, "keyspace" | "answerMissing"> {
+export interface QueryCode extends Pick<HostedShard, "keyspace" | "group"> {
   readonly module: ValuePerKey;
   readonly expiry: Expiry | null;
 }
 
 /** The shard that a follower reads. */
-export interface FollowedShard extends QueryCode, Pick<HostedShard, "group" | "isListed"> {
+export interface FollowedShard extends QueryCode, Pick<HostedShard, "isListed"> {
   readonly lookup: KeyLookup;
 }
 
@@ -84,6 +80,9 @@ export abstract class LeasedReads implements LeaseHolder {
   protected lease: ReadLease | null = null;
   private readonly code: QueryCode;
   private readonly counts: FollowerReadCounts;
+  private readonly followers: KeyspaceFollowers;
+  /** The load of the current window's answers. */
+  private readonly answered = { load: 0, missing: 0 };
   /** The reads in the current window, and the tick at which that began. */
   private reads = 0;
   private windowStart = -1;
@@ -95,10 +94,11 @@ export abstract class LeasedReads implements LeaseHolder {
     return this.engine.timeOfDay();
   });
 
-  constructor(code: QueryCode, engine: NativeEngine, counts: FollowerReadCounts) {
+  constructor(code: QueryCode, engine: NativeEngine, followers: KeyspaceFollowers) {
     this.code = code;
     this.engine = engine;
-    this.counts = counts;
+    this.counts = followers.counts;
+    this.followers = followers;
   }
 
   abstract isCurrent(key: FollowerKey): boolean;
@@ -123,7 +123,10 @@ export abstract class LeasedReads implements LeaseHolder {
 
   /** Runs a query on a key that was current when the lease was last found running. */
   protected evaluate(key: FollowerKey, argument: unknown): unknown {
-    if (key.value === undefined) return this.code.answerMissing();
+    if (key.value === undefined) {
+      this.answered.missing++;
+      return undefined;
+    }
     const canBeDue = key.ends !== 0 || key.alarms !== null;
     if (canBeDue && this.isDueBy(key, (this.lease as ReadLease).horizon)) return IS_DUE;
     const { clockReads } = this;
@@ -139,11 +142,11 @@ export abstract class LeasedReads implements LeaseHolder {
   }
 
   private run(key: FollowerKey, argument: unknown): unknown {
-    const { code, context } = this;
+    const { code, context, answered } = this;
     const { keyspace, module } = code;
     return key.ends === 0 && !isInExpiringQuery()
-      ? runQuery(keyspace, module, code, key, argument, null, context)
-      : runQueryWithExpiry(keyspace, module, code, key, argument, null, context);
+      ? runQuery(keyspace, module, answered, key, argument, null, context)
+      : runQueryWithExpiry(keyspace, module, answered, key, argument, null, context);
   }
 
   protected forwardUncovered(lease: ReadLease, hash: number): null {
@@ -164,7 +167,10 @@ export abstract class LeasedReads implements LeaseHolder {
   }
 
   private endWindow(tick: number): void {
-    const { reads, windowStart } = this;
+    const { reads, windowStart, answered } = this;
+    const { load, missing } = answered;
+    if (load + missing > 0) this.followers.countLoad(this.code.group, load, missing);
+    answered.load = answered.missing = 0;
     this.reads = 0;
     this.windowStart = tick;
     const perSecond = (1_000 * reads) / ((tick - windowStart) * LEASE_TICK_MS);
@@ -181,8 +187,8 @@ export class LocalReads extends LeasedReads {
   /** The version that the engine was last given. */
   private allowed: string | null = null;
 
-  constructor(shard: FollowedShard, engine: NativeEngine, counts: FollowerReadCounts) {
-    super(shard, engine, counts);
+  constructor(shard: FollowedShard, engine: NativeEngine, followers: KeyspaceFollowers) {
+    super(shard, engine, followers);
     this.shard = shard;
   }
 
