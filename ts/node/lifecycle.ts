@@ -160,7 +160,11 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     const active = () => (this.state.name === "active" ? this.state.active : undefined);
     const openQueue = (name: string) => parts.openQueue(this, name);
     this.queues = new QueueMonitor(queueSource(() => active()?.keyspaces, openQueue));
-    this.dashboard = new Dashboard(dashboardSource(active, this.events, () => this.adminPorts()));
+    this.dashboard = new Dashboard({
+      ...dashboardSource(active, this.events, () => this.adminPorts()),
+      awaited: () =>
+        this.state.name === "activating" ? this.state.core?.cluster.awaited : undefined,
+    });
     this.options = options;
     this.openEngine = open;
   }

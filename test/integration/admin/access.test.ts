@@ -75,7 +75,15 @@ test("read-only routes that expose no keys or values are open to readers", () =>
   const open = (wanted: Access) =>
     new Set(routes.filter(({ access }) => access === wanted).map(({ path }) => path));
   expect(open("anybody")).toEqual(
-    new Set(["/livez", "/readyz", "/", "/dashboard", "/dashboard/app.js", "/dashboard/style.css"]),
+    new Set([
+      "/livez",
+      "/readyz",
+      "/",
+      "/dashboard",
+      "/dashboard/",
+      "/dashboard/app.js",
+      "/dashboard/style.css",
+    ]),
   );
   expect(open("readers")).toEqual(
     new Set([
@@ -145,7 +153,7 @@ test("a denial gives the remedy and does not echo the credentials", async () => 
     const { json } = await sendRequest(address, "/operators", bearer(token));
     return String(json().error.message);
   };
-  const reader = "this token is read-only; this request requires the admin token";
+  const reader = "this token is for monitoring only; this request requires the admin token";
   expect(await problem(READ_TOKEN)).toBe(reader);
   const wrong = await problem("not-the-token-of-it");
   expect(wrong).toContain("Authorization: Bearer TOKEN");

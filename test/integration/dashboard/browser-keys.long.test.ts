@@ -1,7 +1,7 @@
 /** The key browser in a real Chromium. */
 import { expect, test } from "vitest";
 import { openStore } from "../../../ts/index.ts";
-import { READ_TOKEN } from "../admin/support/requests.ts";
+import { READ_TOKEN, TOKEN } from "../admin/support/requests.ts";
 import { openNode } from "../node/support/nodes.ts";
 import { overflowOf, screenshot, textsOf, useChromium, waitForText } from "./support/chromium.ts";
 
@@ -80,10 +80,18 @@ test("asks a viewer with the read-only token for one that opens the data", async
   const { page } = await open(`http://${node.fleet.adminAddress}/dashboard#token=${READ_TOKEN}`);
   await page.getByRole("link", { name: "store", exact: true }).click();
   await page.click("#keys-tab");
-  await waitForText(page, "#unlock-problem", /read-only; this request requires the data token/);
+  await waitForText(
+    page,
+    "#unlock-problem",
+    /monitoring only; this request requires the data token/,
+  );
   await page.fill("#unlock-text", "not-the-token-of-it");
   await page.press("#unlock-text", "Enter");
-  await waitForText(page, "#unlock-problem", /missing or wrong/);
+  await waitForText(
+    page,
+    "#unlock-problem",
+    /^This token was refused: the server does not know it.$/,
+  );
   expect(await page.content()).not.toContain("private");
   await page.fill("#unlock-text", DATA_TOKEN);
   await page.press("#unlock-text", "Enter");
@@ -153,4 +161,26 @@ test("shows a keyspace's indexes, and searches one by its terms", async () => {
   await node.kv.dropIndex("store", "age");
   await page.goBack();
   await waitForText(page, "#keys-problem", /has no index age/);
+});
+
+test("a pasted link reloads the keys with its token, and Back closes a key's dialog", async () => {
+  const node = await openNode({ admin: { port: 0, token: TOKEN, readToken: READ_TOKEN } });
+  await (await openStore({ kv: node.kv })).set("name", "private");
+  const link = (token: string, path = "/dashboard") =>
+    `http://${node.fleet.adminAddress}${path}#token=${token}${KEYS}`;
+  const { page } = await open(link(TOKEN, "/dashboard/"));
+  await waitForText(page, "#keys tbody", /"private"/);
+  await page.goto(link(READ_TOKEN));
+  await waitForText(page, "#unlock-problem", /requires the admin token/);
+  expect(await page.content()).not.toContain("private");
+  await page.goto(link(TOKEN));
+  await waitForText(page, "#keys tbody", /"private"/);
+
+  await page.click("#keys-tab");
+  await page.evaluate(`location.hash = "${KEYS}?prefix=n"`);
+  await waitForText(page, "#keys-status", /searched/);
+  await page.getByRole("button", { name: "name" }).click();
+  await waitForText(page, "#detail pre", /private/);
+  await page.goBack();
+  await page.locator("#detail").waitFor({ state: "hidden" });
 });

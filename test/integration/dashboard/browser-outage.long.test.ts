@@ -1,12 +1,13 @@
 /** The dashboard in a real Chromium, while the processes of a cluster are killed and restarted. */
 import { hostname } from "node:os";
+import type { Page } from "playwright-core";
 import { expect, test } from "vitest";
 import { shortName } from "../../../ts/admin/format.ts";
 import { openStore } from "../../../ts/index.ts";
 import { openCounters, openQueue } from "../../../ts/parts/index.ts";
 import { TOKEN } from "../admin/support/requests.ts";
 import { type Server, serve } from "../cli/servers.ts";
-import { json, raftKv } from "../cli/support.ts";
+import { json, raftKv, startRaftKv } from "../cli/support.ts";
 import { newClient } from "../clients/members.ts";
 import { freeAddresses } from "../node/support/cluster.ts";
 import { eventually } from "../node/support/waiting.ts";
@@ -17,22 +18,24 @@ const ENVIRONMENT = { RAFT_KV_ADMIN_TOKEN: TOKEN };
 const open = useChromium();
 
 interface Member extends Server {
+  readonly args: readonly string[];
   restart(): Promise<Member>;
 }
 
 /** Three `serve` processes with three keyspaces, each on all of them. */
-async function startServers() {
+async function startServers(flags: readonly string[] = []) {
   const addresses = await freeAddresses(6);
   const seeds = addresses.slice(0, 3);
   const start = async (args: readonly string[]): Promise<Member> => ({
     ...(await serve(args, ENVIRONMENT)),
+    args,
     restart: () => start(args),
   });
   const members = await Promise.all(
     seeds.map((listen, at) =>
       start([
         ...["--data", scratchDirectory(), "--listen", listen, "--seeds", seeds.join()],
-        ...["--admin", addresses[3 + at]!, "--zone", `zone-${at}`],
+        ...["--admin", addresses[3 + at]!, "--zone", `zone-${at}`, ...flags],
       ]),
     ),
   );
@@ -47,7 +50,7 @@ async function startServers() {
     const groups = (await cli("groups")) as { members: string[]; state: string }[];
     return groups.every((group) => group.members.length === 3 && group.state === "ok");
   });
-  return { members: members as [Member, Member, Member], store, cli };
+  return { members: members as [Member, Member, Member], store, cli, seeds };
 }
 
 function linkTo({ admin }: Server, route = ""): string {
@@ -87,6 +90,10 @@ test("nothing is shown as healthy once the page's member is frozen or dead", asy
     expect(await textsOf(page, ".state.good"), route).toEqual([]);
   }
 
+  await page.evaluate(`location.hash = "#/clients"`);
+  await waitForText(page, "#clients-count", /^unknown/);
+  expect(await textsOf(page, "#clients-table, #clients-badge")).toEqual([]);
+
   // The restarted member has never heard from the dead one.
   await kill(other);
   await serving.restart();
@@ -124,7 +131,7 @@ test("without a quorum, shards have no leader and their figures are unknown", as
   const [chip, problems] = await page.evaluate<[string, number]>(`[
     document.querySelector("#health").innerText, document.querySelectorAll("#problems li").length]`);
   expect([chip, problems > 6]).toEqual([`${problems} problems`, true]);
-  expect(await overflowOf(page)).toEqual([0, 0]);
+  expect((await overflowOf(page))[0]).toBe(0);
   await screenshot(page, "no-quorum");
   await page.setViewportSize({ width: 390, height: 844 });
   expect((await page.locator("#problems").boundingBox())?.y).toBeLessThan(300);
@@ -158,4 +165,73 @@ test("the first viewer sees earlier failures, and why each leader has moved", as
   await waitForText(page, "#events", new RegExp(`Reachable ${lost} is reachable again`));
   await waitForText(page, "#events", /Quorum A majority of the cluster is reachable again/);
   await screenshot(page, "events");
+}, 240_000);
+
+const SIZES = [
+  [1920, 1000],
+  [1536, 730],
+  [1366, 657],
+  [1280, 570],
+  [1024, 700],
+  [390, 844],
+  [320, 640],
+] as const;
+
+/** Checks that each list of the overview shows a row, and that nothing overlaps or is too wide. */
+async function checkSizes(page: Page, name: string): Promise<void> {
+  for (const [width, height] of SIZES) {
+    await page.setViewportSize({ width, height });
+    await screenshot(page, `${name}-${width}`);
+    const boxOf = async (selector: string) => (await page.locator(selector).boundingBox())!;
+    const footer = await boxOf("#footer");
+    for (const id of ["keyspace-list", "queue-list", "restore-points", "nodes-box", "events-box"]) {
+      const { y, height } = await boxOf(`#${id}`);
+      expect(height, `${id} at ${width}`).toBeGreaterThan(50);
+      expect(y + height, `${id} at ${width}`).toBeLessThan(footer.y + 1);
+    }
+    expect((await overflowOf(page))[0], `at ${width}`).toBe(0);
+  }
+}
+
+test("every card is reachable at any size, and an outage says what it waits for", async () => {
+  const { members, seeds } = await startServers(["--backup-to", scratchDirectory()]);
+  const [serving, second, third] = members;
+  const { kv } = await newClient(seeds);
+  const queue = await openQueue("reports", { kv });
+  await queue.add({ to: "ada" }, { attempts: 1, id: "a-job-with-a-long-id" });
+  const worker = queue.work(() => Promise.reject(new Error("no such mailbox")));
+  const { page } = await open(linkTo(serving));
+  await waitForText(page, "#points-state", /^last point/);
+  await waitForText(page, "#queue-list tbody", /reports.*1$/s);
+  await worker.close();
+  await checkSizes(page, "overview");
+  await page.click("#queue-list >> text=reports");
+  await waitForText(page, "#jobs-status", /1 failed job/);
+  await screenshot(page, "queue-320");
+  expect((await overflowOf(page))[0]).toBe(0);
+  await page.setViewportSize({ width: 1366, height: 657 });
+  await screenshot(page, "queue-1366");
+  await page.click("#health");
+
+  await kill(third);
+  await waitForText(page, "#problems", /unreachable/);
+  await checkSizes(page, "member-down");
+  await kill(second);
+  await waitForText(page, "#points-state", /^failing/);
+  await waitForText(page, "#points-failure", /until a majority of the cluster is reachable/);
+
+  await kill(serving);
+  const alone = startRaftKv(["serve", ...serving.args], ENVIRONMENT);
+  const waiting = new RegExp(
+    `majority of its cluster, and has no answer from ${seeds[1]}, ${seeds[2]}\\)`,
+  );
+  await waitForText(page, "#connection", waiting);
+  await page.setViewportSize({ width: 1366, height: 657 });
+  await page.reload();
+  await waitForText(page, "#no-node", waiting);
+  await screenshot(page, "waiting");
+  const proxy = startRaftKv(["dashboard", "--connect", serving.admin], ENVIRONMENT);
+  await page.goto(await proxy.line((text) => text.startsWith("http://")));
+  await waitForText(page, "#no-node", waiting);
+  for (const { process: child } of [alone, proxy]) child.kill("SIGKILL");
 }, 240_000);

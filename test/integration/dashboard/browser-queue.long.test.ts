@@ -226,3 +226,22 @@ test("the read-only token shows counts, and needs another token for jobs and act
   await waitForText(page, "#jobs tbody", /no such mailbox/);
   expect(await queue.counts()).toMatchObject({ paused: false });
 });
+
+test("the result of an action disappears once it is no longer true", async () => {
+  const node = await openNode();
+  const queue = await queueWithDeadJobs(node, 1);
+  const { page } = await open((await node.fleet.dashboard({ port: 0, data: true })).url + QUEUE);
+  const result = () => page.textContent("#queue-result");
+  await page.click("#queue-pause");
+  await waitForText(page, "#queue-result", /^Paused/);
+  await queue.resume();
+  await waitForText(page, "#queue-state", /^running$/);
+  expect(await result()).toBe("");
+
+  await page.route("**/queue/pause", (route) => route.abort());
+  await page.click("#queue-pause");
+  await waitForText(page, "#queue-result", /not responding/);
+  await queue.pause();
+  await waitForText(page, "#queue-state", /^paused$/);
+  expect(await result()).toBe("");
+});

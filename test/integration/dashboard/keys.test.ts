@@ -42,6 +42,34 @@ function entriesOf(pages: readonly BrowsedPage[]): BrowsedKey[] {
 }
 
 describe("browsing", () => {
+  test("finds an index's terms as the table shows them, and as people type them", async () => {
+    const node = await openNode(ADMIN);
+    const store = await openStore({ kv: node.kv, indexes: { term: ["term"] } });
+    const date = new Date("2027-01-31T12:00:00Z");
+    const terms = { date, number: 1.5, big: 12n, text: "007", seven: 7, quoted: "Date(1) 2n" };
+    await store.setMany(Object.entries(terms).map(([key, term]) => [key, { term }]));
+    const found = {
+      "Date(2027-01-31T12:00:00.000Z)": "date",
+      "[Date(2027-01-31T12:00:00.000Z)]": "date",
+      "2027-01-31T13:00+01:00": "date",
+      "1.50": "number",
+      "12n": "big",
+      "[12n]": "big",
+      "007": "text",
+      "07": "seven",
+      '["Date(1) 2n"]': "quoted",
+      '"1.50"': undefined,
+      "Date(2027-13-45)": undefined,
+    };
+    for (const [prefix, key] of Object.entries(found)) {
+      const body = { keyspace: "store", index: "term", prefix };
+      const { status, text } = await post(node, DATA_PATHS.keys, body);
+      expect(status, text).toBe(200);
+      const keys = entriesOf([JSON.parse(text)]).map((entry) => entry.key);
+      expect(keys, prefix).toEqual(key ? [key] : []);
+    }
+  });
+
   test("lists every key once, with its shard, in pages that cross shards", async () => {
     const node = await openNode({ ...QUICK, ...ADMIN });
     const keys = Array.from({ length: 230 }, (_, at) => `${at % 3 === 0 ? "a" : "b"}${at}`);

@@ -235,7 +235,8 @@ test("reports each problem once, and does not count moving groups", () => {
   expect(healthOf(listed)).toEqual({ text: "1 problem", level: "bad" });
   const open: View = { ...viewAt(1), warnings: ["the port is open"] };
   expect(warningsOf(open)).toEqual(["Warning: the port is open."]);
-  expect([warningsOf(viewAt(1)), healthOf(open).level]).toEqual([[], "good"]);
+  expect(warningsOf(viewAt(1))).toEqual([]);
+  expect(healthOf(open)).toEqual({ text: "healthy, 1 warning", level: "warn" });
 });
 
 test("job rows keep their place, and one that was acted on returns only after a pause", () => {

@@ -27,6 +27,8 @@ export interface DashboardNode {
 export interface DashboardSource {
   /** `undefined` while the node is not active. */
   node(): DashboardNode | undefined;
+  /** What the node waits for, if it is joining its cluster. */
+  awaited?(): string | undefined;
   /** Subscribes to events, and returns a function that unsubscribes. */
   follow(listener: (event: EventReport) => void): () => void;
 }
@@ -90,7 +92,8 @@ export class Dashboard implements StreamSource {
   /** Streams the history, then a view every second. @throws `NOT_ACTIVE` */
   open(signal: AbortSignal): RunStream {
     this.enable();
-    if (this.collected === undefined) throw new RaftKVError("NOT_ACTIVE", "the node is not active");
+    if (this.collected === undefined)
+      throw new RaftKVError("NOT_ACTIVE", this.source.awaited?.() ?? "the node is not active");
     return (send) => this.stream(send, signal);
   }
 

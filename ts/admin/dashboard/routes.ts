@@ -49,6 +49,18 @@ export function dashboardRoutes(source: StreamSource): Route[] {
     access: "anybody",
     answer: () => asset("index.html", "text/html"),
   };
+  // The page's links are relative to `/dashboard`. So is this one, for a proxy that adds a prefix.
+  const withSlash: Route = {
+    method: "GET",
+    path: "/dashboard/",
+    access: "anybody",
+    answer: () => ({
+      status: 308,
+      type: "text/plain",
+      text: "",
+      headers: { location: "../dashboard" },
+    }),
+  };
   const stream: Route = {
     method: "GET",
     path: "/dashboard/stream",
@@ -58,7 +70,7 @@ export function dashboardRoutes(source: StreamSource): Route[] {
       stream: await source.open(signal),
     }),
   };
-  return [root, ...pages, stream];
+  return [root, withSlash, ...pages, stream];
 }
 
 async function asset(file: string, type: string): Promise<AdminResponse> {

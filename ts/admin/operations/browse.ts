@@ -50,7 +50,7 @@ export async function browse(
   const select = keyspace.settings.ordered ? list : scan;
   const { keys, ...page } = await (index === undefined
     ? select(ports, keyspace, parsePrefix(prefix), cursor)
-    : listIndex(ports, name, index, { prefix: parseTerms(prefix), cursor }));
+    : listIndex(ports, name, index, parseTerms(prefix), cursor));
   const entries: BrowsedKey[] = [];
   for (let at = 0; at < keys.length; at += VALUES_AT_ONCE_MAX) {
     const batch = keys.slice(at, at + VALUES_AT_ONCE_MAX);
@@ -92,14 +92,17 @@ async function listIndex(
   { indexes }: AdminPorts,
   keyspace: string,
   index: string,
-  options: { readonly prefix: unknown; readonly cursor: string | undefined },
+  { terms, otherwise }: Terms,
+  cursor: string | undefined,
 ): Promise<Selection> {
   const status = await indexes.status(keyspace, index);
   if (status.progress < 1) {
     const message = `the index ${index} is not ready (${describeProgress(status)}): search again later`;
     throw new RaftKVError("SHARD_BUSY", message, { keyspace, index, outcome: "not applied" });
   }
-  const page = await indexes.list(keyspace, index, { ...options, limit: BROWSE_PAGE_KEYS });
+  const read = (options: object) => indexes.list(keyspace, index, options);
+  const isOther = otherwise && (await read({ prefix: terms, limit: 1 })).entries.length === 0;
+  const page = await read({ prefix: isOther ? otherwise : terms, cursor, limit: BROWSE_PAGE_KEYS });
   // With an `{ each }` field, a key may have several entries. A page has one row for it.
   const distinct = new Map(page.entries.map(({ key }) => [keyIdentity(key as Key), key as Key]));
   const keys = [...distinct.values()];
@@ -112,17 +115,40 @@ async function listIndex(
   };
 }
 
+/** The first terms of an index, as typed. */
+interface Terms {
+  readonly terms: readonly unknown[] | undefined;
+  /** A second reading of plain text, such as the number for `1.50`. It applies if no key has the text. */
+  readonly otherwise?: readonly unknown[] | undefined;
+}
+
+/** A JSON string, or else a date or a bigint in the notation of previews. */
+const PREVIEWED = /"(?:[^"\\]|\\.?)*(?:"|$)|Date\(([\w:.+ -]*)\)|(?<![\d-])(-?\d+)n/gs;
+
 /** An array gives the terms of the first fields. Anything else is one term, as in the CLI. */
-function parseTerms(input: string): unknown {
+function parseTerms(input: string): Terms {
   const text = input.trim();
-  if (text === "") return undefined;
+  if (text === "") return { terms: undefined };
   const isNumber = /\d$/.test(text) && String(Number(text)) === text;
   const isJson = isNumber || /^(?:["[“]|\{\s*"\$|(?:true|false|null)$)/.test(text);
   const forms =
     'write plain text, a number, a string such as "42", or an array such as ["acme", 42]';
   const explain = () => `the terms look like JSON but are invalid: ${forms}`;
-  const terms = isJson ? fromJson(parseJson(text, explain)) : text;
-  return Array.isArray(terms) ? terms : [terms];
+  if (!isJson) return { terms: [text], otherwise: typedTerm(text) };
+  const json = text.replace(PREVIEWED, (all, $date?: string, $bigint?: string) =>
+    ($date ?? $bigint) === undefined ? all : JSON.stringify({ $date, $bigint }),
+  );
+  const terms = fromJson(parseJson(json, explain));
+  return { terms: Array.isArray(terms) ? terms : [terms] };
+}
+
+/** The number, bigint or date that plain text may stand for. */
+function typedTerm(text: string): [unknown] | undefined {
+  if (/^-?\d{1,1000}n$/.test(text)) return [BigInt(text.slice(0, -1))];
+  if (!Number.isNaN(Number(text))) return [Number(text)];
+  const time = /^(?:Date\()?(\d{4}-\d\d-\d\d(?:T[\d:.]+(?:Z|[+-]\d\d:\d\d))?)\)?$/.exec(text)?.[1];
+  const date = new Date(time ?? Number.NaN);
+  return Number.isNaN(date.getTime()) ? undefined : [date];
 }
 
 /** Filters the keys in hash order. The cursor is the hash to continue from. */

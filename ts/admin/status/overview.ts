@@ -12,8 +12,9 @@ import {
 } from "../../cluster/directory/state.ts";
 import { isMove, isTransfer, type Workflow } from "../../cluster/directory/workflow.ts";
 import { type FleetGroup, raftGroupOf } from "../../cluster/placement/group.ts";
+import type { PointFailure } from "../../cluster/placement/restore-points.ts";
 import { isOnProbation } from "../../cluster/placement/safety.ts";
-import { type FleetNode, groupById } from "../../cluster/placement/state.ts";
+import { FLEET_GROUP, type FleetNode, groupById } from "../../cluster/placement/state.ts";
 import { majority } from "../../cluster/placement/targets.ts";
 import { shardBytesMax } from "../../cluster/planner/split-thresholds.ts";
 import { groupText } from "../format.ts";
@@ -122,7 +123,27 @@ async function inspect(ports: AdminPorts, found: Promise<Survey>): Promise<Inspe
   return { schedules, deployment, deployments, mismatches };
 }
 
-function restorePointsOf(ports: AdminPorts, { deployments }: Inspection, isRestoring: boolean) {
+/** Why no restore point can be written, if a majority of the fleet's voters is unreachable. */
+function fleetOutage(ports: AdminPorts, nodes: readonly NodeView[]): PointFailure | undefined {
+  const voters = (ports.fleet().groups.byId(FLEET_GROUP)?.members ?? []).map((id) =>
+    ports.nameOf(id),
+  );
+  const gone = nodes.filter((it) => it.unreachableSince !== null && voters.includes(it.name));
+  if (gone.length === 0 || voters.length - gone.length >= majority(voters.length)) return undefined;
+  return {
+    at: Math.max(...gone.map(({ unreachableSince }) => Date.parse(unreachableSince as string))),
+    node: ports.nameOf(ports.node),
+    code: "NO_LEADER",
+    message: "no point can be written until a majority of the cluster is reachable",
+  };
+}
+
+function restorePointsOf(
+  ports: AdminPorts,
+  { deployments }: Inspection,
+  nodes: readonly NodeView[],
+  isRestoring: boolean,
+) {
   const fleet = ports.fleet();
   const reports = [...deployments]
     .sort(([a], [b]) => a - b)
@@ -132,6 +153,7 @@ function restorePointsOf(ports: AdminPorts, { deployments }: Inspection, isResto
     reports: new Map(reports),
     isComplete: [...fleet.nodes.keys()].every((node) => deployments.get(node) !== undefined),
     isRestoring,
+    outage: fleetOutage(ports, nodes),
     now: Date.now(),
   });
 }
@@ -148,7 +170,7 @@ function overviewOf(ports: AdminPorts, found: Survey, inspection: Inspection): O
     ...keyspaceHolds(ports.hasDirectory ? ports.directory() : undefined),
     ...groupHolds(fleet, found.reports),
   ];
-  const points = restorePointsOf(ports, inspection, isRestoring(holds));
+  const points = restorePointsOf(ports, inspection, nodes, isRestoring(holds));
   const problems = [
     ...storageProblems(ports),
     ...deployment.problems,

@@ -26,6 +26,8 @@ export interface RestorePointFacts {
   readonly isComplete: boolean;
   /** Whether a restore holds a keyspace or group. */
   readonly isRestoring: boolean;
+  /** Set while no point can be written. The fleet then cannot record failures either. */
+  readonly outage?: PointFailure | undefined;
   readonly now: number;
 }
 
@@ -39,6 +41,7 @@ export function restorePointFindings(
   const writer = fleet.nodes.get(record?.writer ?? 0)?.name;
   const settings = reports.get(writer ?? "") ?? [...reports.values()][0];
   const last = record?.last;
+  const lastFailure = facts.outage ?? record?.lastFailure;
   const view: RestorePointsView = {
     state: stateOf(facts, settings),
     to: settings?.to ?? last?.to ?? null,
@@ -46,7 +49,7 @@ export function restorePointFindings(
     keepMs: settings?.keep ?? null,
     last: last ? lastView(last, now) : null,
     failures: record?.failures ?? 0,
-    lastFailure: record?.lastFailure ? failureView(record.lastFailure) : null,
+    lastFailure: lastFailure ? failureView(lastFailure) : null,
   };
   if (view.state === "off") return { view, problems: [], warnings: [] };
   const problems = view.state === "overdue" && record ? [overdueProblem(record, now)] : [];
@@ -82,17 +85,17 @@ function isOverdue(ageMs: number, { every }: RestorePointSettings): boolean {
 }
 
 function stateOf(
-  { fleet, isComplete, isRestoring, now }: RestorePointFacts,
+  { fleet, isComplete, isRestoring, outage, now }: RestorePointFacts,
   settings: RestorePointSettings | undefined,
 ): RestorePointsView["state"] {
   const record = fleet.restorePoints;
   if (settings === undefined) return isComplete ? "off" : "unknown";
   if (isRestoring || heldGroups(fleet).length > 0) return "restoring";
-  if (record === undefined) return "starting";
+  if (record === undefined) return outage ? "failing" : "starting";
   if (record.isWaitingForData) return "waiting for data";
   const ageMs = now - (record.last?.time ?? record.since);
   if (isOverdue(ageMs, settings)) return "overdue";
-  if (record.failures > 0) return "failing";
+  if (record.failures > 0 || outage) return "failing";
   return record.last === null ? "starting" : "ok";
 }
 

@@ -170,6 +170,14 @@ export class ClusterMember {
     return this.fleetStored;
   }
 
+  /** What a node that has yet to join waits for, and for whom. */
+  get awaited(): string {
+    const silent = this.discovery.silentSeeds;
+    const what = this.fleetStored ? "a majority of its cluster" : "its cluster";
+    const who = silent.length === 0 ? "" : `, and has no answer from ${silent.join(", ")}`;
+    return `the node is waiting for ${what}${who}`;
+  }
+
   /** Whether this node has joined and the fleet still lists it. */
   get isInFleet(): boolean {
     return this.joined && this.core.fleet.nodes.has(this.core.nodeId);

@@ -2,6 +2,7 @@
 
 import { request } from "node:http";
 import { request as tlsRequest } from "node:https";
+import { json } from "node:stream/consumers";
 import { VALUE_TYPE } from "../../admin/http/route.ts";
 import type { ErrorFields } from "../../admin/json.ts";
 import { decodeMessage } from "../../base/codec/value.ts";
@@ -163,8 +164,11 @@ export class Connection {
       const outgoing = ask(options, (response) => {
         const { statusCode = 0 } = response;
         if (statusCode === 200) return resolve(response.setEncoding("utf8"));
-        response.resume();
-        reject(new CallFailed("NO_ANSWER", `${this.address} answered ${statusCode}`));
+        const refuse = (answer: unknown) => {
+          const reason = Object(Object(answer).error).message ?? `status ${statusCode}`;
+          reject(new CallFailed("NO_ANSWER", `${this.address} answered: ${reason}`));
+        };
+        json(response).then(refuse, () => refuse(null));
       });
       outgoing.on("error", (error) => reject(this.failure(error)));
       outgoing.end();

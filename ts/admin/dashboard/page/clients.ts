@@ -37,11 +37,12 @@ export class Clients {
     makeScrollable(byId("clients-table"), "List of clients");
   }
 
-  update({ clients: { total, shown } }: View): void {
+  update({ clients: { total, shown }, isStale }: View): void {
+    byId("clients-table").hidden = total === 0 || isStale === true;
     const all = total === 0 ? "None is connected." : `${count(total)} connected`;
     const some = `The busiest ${count(shown.length)} of ${count(total)}`;
-    setText(byId("clients-count"), shown.length < total ? some : all);
-    byId("clients-table").hidden = total === 0;
+    const known = shown.length < total ? some : all;
+    setText(byId("clients-count"), isStale ? "unknown until the page is live again" : known);
     const sorted = [...shown].sort(
       (a, b) => a.host.localeCompare(b.host) || a.pid - b.pid || a.name.localeCompare(b.name),
     );

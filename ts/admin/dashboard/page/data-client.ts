@@ -70,8 +70,7 @@ export class DataClient {
     if (response.ok) return answer as T;
     const { error } = Object(answer) as { error?: { message?: string; outcome?: string } };
     const message = sentence(error?.message ?? `the server answered ${response.status}`);
-    const refusal = storedToken("data") === undefined ? "" : "This token was refused. ";
-    if (isLocked) setText(byId("unlock-problem"), refusal + message);
+    if (isLocked) setText(byId("unlock-problem"), refusalOf(message));
     throw new RequestFailed(message, { isLocked, mayHaveRun: error?.outcome === "unknown" });
   }
 }
@@ -80,6 +79,13 @@ export class DataClient {
 export function problemOf(error: unknown): string {
   if (!(error instanceof RequestFailed)) return String(error);
   return error.isLocked ? "" : error.message;
+}
+
+function refusalOf(message: string): string {
+  // The server's advice on an unknown token is for those who write their own requests.
+  if (message.includes("`Authorization"))
+    return "This token was refused: the server does not know it.";
+  return storedToken("data") === undefined ? message : `This token was refused. ${message}`;
 }
 
 function sentence(message: string): string {

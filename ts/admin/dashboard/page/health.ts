@@ -33,6 +33,9 @@ export function healthOf(view: View): { readonly text: string; readonly level: s
   const problems = problemsOf(view);
   if (problems.length > 0) return { text: pluralize(problems.length, "problem"), level: "bad" };
   const moving = view.groups.filter(({ state }) => state !== "ok").length;
-  if (moving > 0) return { text: `healthy, ${pluralize(moving, "group")} moving`, level: "good" };
-  return { text: "healthy", level: "good" };
+  const warnings = new Set(view.warnings).size;
+  const parts = ["healthy"];
+  if (warnings > 0) parts.push(pluralize(warnings, "warning"));
+  if (moving > 0) parts.push(`${pluralize(moving, "group")} moving`);
+  return { text: parts.join(", "), level: warnings > 0 ? "warn" : "good" };
 }

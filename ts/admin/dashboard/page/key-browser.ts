@@ -13,6 +13,9 @@ import { fillButton, Table } from "./table.ts";
 
 /** The table shows this much of a key. The dialog shows all of it. */
 const KEY_CHARACTERS_MAX = 200;
+const NO_TERMS =
+  'No key has these terms. Their types matter: 42 is a number, "42" a string, ' +
+  "Date(2027-01-31T12:00:00Z) a date and 42n a bigint.";
 
 /** Lists a keyspace's keys page by page. It reads on request only, never periodically. */
 export class KeyBrowser {
@@ -42,6 +45,7 @@ export class KeyBrowser {
     { title: "Shard", kind: "secondary", text: ({ shard }) => shard },
   ]);
   private shown: KeyspaceRoute | undefined;
+  private wasDown = false;
   private request = new AbortController();
 
   constructor(client: DataClient) {
@@ -62,11 +66,13 @@ export class KeyBrowser {
     });
   }
 
-  /** Loads the route's page, unless it is already shown. */
-  show(route: KeyspaceRoute, indexes: readonly IndexView[]): void {
+  /** Loads the route's page, unless it is already shown. A failed one loads again after an outage. */
+  show(route: KeyspaceRoute, indexes: readonly IndexView[], isDown: boolean): void {
+    const mayRecover = this.wasDown && !isDown && byId("keys-problem").textContent !== "";
+    this.wasDown = isDown;
     this.showOrders(route, indexes);
     const before = this.shown;
-    if (before !== undefined && linkOf(before) === linkOf(route)) return;
+    if (before !== undefined && linkOf(before) === linkOf(route) && !mayRecover) return;
     const search = (it: KeyspaceRoute) => linkOf(it, { cursors: [] });
     if (before === undefined || search(before) !== search(route)) this.leave();
     this.shown = route;
@@ -127,8 +133,7 @@ export class KeyBrowser {
     const isFiltered = this.shown?.prefix !== "";
     if (entries.length === 0 && cursor === null) {
       if (number > 1) return "There are no further keys.";
-      const hint = 'No key has these terms. Their types matter: 42 is a number, and "42" a string.';
-      if (order === "index") return isFiltered ? hint : "No key has the fields of this index.";
+      if (order === "index") return isFiltered ? NO_TERMS : "No key has the fields of this index.";
       return isFiltered ? "No key has this prefix." : "The keyspace has no keys.";
     }
     const page = `Page ${count(number)}: ${pluralize(entries.length, "key")}`;

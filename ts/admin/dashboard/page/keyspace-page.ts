@@ -72,7 +72,10 @@ export class KeyspacePage {
     if (shown !== "keys") this.keys.leave();
     if (shown !== "queue") this.queue.leave();
     if (shown === "shards" && keyspace !== undefined) this.showCharts(keyspace, view, model);
-    if (shown === "keys") this.keys.show(route, indexes);
+    if (shown === "keys") {
+      const isDown = keyspace === undefined ? view.isStale === true : isUnknown(keyspace, view);
+      this.keys.show(route, indexes, isDown);
+    }
     if (shown === "indexes") this.indexes.update(indexes);
     if (shown === "queue" && queue !== undefined) this.queue.show(queue, route);
   }

@@ -3,7 +3,8 @@ import type { View } from "../types.ts";
 import { Announcer } from "./announcer.ts";
 import { Clients } from "./clients.ts";
 import { DataClient } from "./data-client.ts";
-import { byId } from "./dom.ts";
+import { closeDetail } from "./detail.ts";
+import { byId, setText } from "./dom.ts";
 import { Events } from "./events.ts";
 import { pluralize } from "./format.ts";
 import { Groups } from "./groups.ts";
@@ -46,7 +47,13 @@ const stream = new Stream(
   { onPast: (past) => model.setHistory(past), onView, onCondition },
   storedToken("page"),
 );
-const form = new TokenForm((token) => stream.start(token));
+const form = new TokenForm(useToken);
+
+/** Drops what the previous token has read or was refused. The next view loads it again. */
+function useToken(token: string | undefined): void {
+  keyspace.leave();
+  stream.start(token);
+}
 
 /** Updates only the visible page. */
 function render(): void {
@@ -82,6 +89,7 @@ function onCondition(condition: ConnectionState): void {
     render();
   }
   byId("no-node").hidden = condition.name !== "lost" || !content.hidden;
+  if (condition.name === "lost") setText(byId("no-node-reason"), condition.reason(location.host));
   if (condition.name === "refused") {
     content.hidden = true;
     form.show(condition.hadToken);
@@ -91,7 +99,8 @@ function onCondition(condition: ConnectionState): void {
 
 function onNavigation(): void {
   // Pasting a new link into an open tab changes only the fragment.
-  if (takeTokenFromUrl()) stream.start(storedToken("page"));
+  if (takeTokenFromUrl()) useToken(storedToken("page"));
+  closeDetail();
   const focused = document.activeElement;
   render();
   // The link that was followed may now be hidden.

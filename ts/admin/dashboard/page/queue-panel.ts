@@ -22,6 +22,16 @@ import { fillState } from "./table.ts";
 const COUNTED = ["waiting", "delayed", "active", "dead"] as const;
 const RESULTS = { retry: "Requeued", remove: "Removed", cancel: "Cancelled" } as const;
 
+/** The outcome of the operator's last action. */
+interface Result {
+  readonly text: string;
+  readonly isProblem?: boolean;
+  /** Set if the text is true only while the queue is paused, or only while it is not. */
+  readonly whilePaused?: boolean | undefined;
+}
+
+const NO_RESULT: Result = { text: "" };
+
 /** A confirmed action runs even if the operator leaves the page. */
 const NEVER = new AbortController().signal;
 
@@ -44,19 +54,23 @@ export class QueuePanel {
   /** Whether the counts suggest that the list has changed since then. */
   private isOutdated = false;
   private actions: Promise<void> = Promise.resolve();
+  private result = NO_RESULT;
 
   constructor(client: DataClient) {
     this.client = client;
     makeScrollable(byId("jobs"), "Page of jobs");
     client.onToken(() => {
-      this.report("", false);
+      this.report(NO_RESULT);
       void this.load();
     });
     byId("job-state").addEventListener("change", ({ target }) => {
       const state = JOB_STATES.find((one) => one === (target as HTMLInputElement).value) ?? "dead";
       if (this.route !== undefined) location.hash = linkOf(this.route, { state, cursors: [] });
     });
-    byId("jobs-refresh").addEventListener("click", () => void this.load());
+    byId("jobs-refresh").addEventListener("click", () => {
+      this.forgetProblem();
+      void this.load();
+    });
     byId("queue-pause").addEventListener("click", ({ detail: clicks }) => {
       // The button may have become its opposite between the clicks of a double click.
       if (clicks <= 1) void this.togglePause();
@@ -72,6 +86,12 @@ export class QueuePanel {
     const [before, shown] = [this.queue, this.route];
     [this.queue, this.route] = [queue, route];
     this.showCounts(queue);
+    if (queue.status !== null && queue.status.paused !== before?.status?.paused) {
+      // The queue is back, or somebody has paused or resumed it.
+      this.forgetProblem();
+      if (this.result.whilePaused === !queue.status.paused) this.result = NO_RESULT;
+    }
+    this.report(this.result);
     if (shown === undefined || linkOf(shown) !== linkOf(route)) this.select(route);
     else if (queue !== before && queue.status !== null) this.follow(queue, before, route);
   }
@@ -114,7 +134,7 @@ export class QueuePanel {
     [this.queue, this.route] = [undefined, undefined];
     this.listing?.abort();
     this.client.dismiss();
-    this.report("", false);
+    this.report(NO_RESULT);
     this.clear("");
     closeDetail();
   }
@@ -123,6 +143,7 @@ export class QueuePanel {
     for (const input of byId("job-state").querySelectorAll("input")) {
       input.checked = input.value === state;
     }
+    this.forgetProblem();
     this.table = jobTable(state, this.act);
     byId("jobs").replaceChildren(this.table.element);
     this.clear("");
@@ -184,7 +205,7 @@ export class QueuePanel {
   private async togglePause(): Promise<void> {
     const action = this.queue?.status?.paused ? "resume" : "pause";
     const done = action === "pause" ? "Paused. Active jobs still finish." : "Resumed.";
-    await this.change(DATA_PATHS[action], {}, () => done);
+    await this.change(DATA_PATHS[action], {}, () => done, action === "pause");
   }
 
   private async changeJob(action: JobAction, job: ListedJob): Promise<void> {
@@ -222,26 +243,40 @@ export class QueuePanel {
   }
 
   /** Runs an action after the earlier ones. Never rejects. */
-  private change<T>(path: string, body: object, describe: (result: T) => string): Promise<void> {
+  private change<T>(
+    path: string,
+    body: object,
+    describe: (result: T) => string,
+    whilePaused?: boolean,
+  ): Promise<void> {
     const keyspace = this.queue?.keyspace;
-    const report = (text: string, isProblem: boolean) => {
-      if (this.queue?.keyspace === keyspace) this.report(text, isProblem);
+    const report = (result: Result) => {
+      if (this.queue?.keyspace === keyspace) this.report(result);
     };
-    report("Working…", false);
+    report({ text: "Working…" });
     this.actions = this.actions.then(async () => {
       try {
-        report(describe(await this.client.post<T>(path, { keyspace, ...body }, NEVER)), false);
+        const answer = await this.client.post<T>(path, { keyspace, ...body }, NEVER);
+        report({ text: describe(answer), whilePaused });
       } catch (error) {
         const isUnknown = error instanceof RequestFailed && error.mayHaveRun;
         const problem = problemOf(error) || "Nothing was changed: enter a token below.";
-        report(isUnknown ? `${problem} The change may have been applied.` : problem, true);
+        const text = isUnknown ? `${problem} The change may have been applied.` : problem;
+        report({ text, isProblem: true });
       }
     });
     return this.actions;
   }
 
-  private report(text: string, isProblem: boolean): void {
-    setText(byId("queue-result"), text);
+  private forgetProblem(): void {
+    if (this.result.isProblem) this.report(NO_RESULT);
+  }
+
+  private report(result: Result): void {
+    this.result = result;
+    const { text, isProblem, whilePaused } = result;
+    const isTrue = whilePaused === undefined || whilePaused === this.queue?.status?.paused;
+    setText(byId("queue-result"), isTrue ? text : "");
     setClass(byId("queue-result"), isProblem ? "note problem" : "note");
   }
 }

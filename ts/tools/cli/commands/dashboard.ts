@@ -29,7 +29,10 @@ export const dashboard: CliCommand = {
   async run({ server, screen, json, options }) {
     const port = portOf(options.port);
     // Report connection errors here instead of in the browser.
-    await readStatus(server);
+    await readStatus(server).catch((error: unknown) => {
+      // The page says what such a node is waiting for, and goes live with it.
+      if (!(error instanceof CallFailed && error.code === "NOT_ACTIVE")) throw error;
+    });
     const token = generateToken();
     const settings = { host: "127.0.0.1", port, token, readToken: undefined, tls: undefined };
     const page = await listen(settings, [
