@@ -25,6 +25,7 @@ export class ScriptError extends Error {}
  * @property {string} [cwd] where to run; the root of the repository by default
  * @property {NodeJS.ProcessEnv} [env] its environment
  * @property {boolean} [quiet] return its output, and print it only when it fails
+ * @property {boolean} [interactive] let it read the terminal
  */
 
 /**
@@ -52,10 +53,11 @@ export function attempt(command, args, options = {}) {
   return new Promise((resolve) => {
     const entry = process.platform === "win32" ? entryScriptOf(command) : undefined;
     const [file, argv] = entry ? [process.execPath, [entry, ...args]] : [command, args];
+    const input = options.interactive ? "inherit" : "ignore";
     const child = spawn(file, argv, {
       cwd: options.cwd ?? ROOT,
       env: options.env ?? process.env,
-      stdio: options.quiet ? ["ignore", "pipe", "pipe"] : ["ignore", "inherit", "inherit"],
+      stdio: options.quiet ? ["ignore", "pipe", "pipe"] : [input, "inherit", "inherit"],
     });
     let output = "";
     let errors = "";

@@ -16,21 +16,15 @@ jobs:
   tag:
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
-        with: { node-version: 26 }
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with: { node-version: 26, package-manager-cache: false }
       - if: github.ref_type == 'tag'
         run: node scripts/release/tag.mjs "$GITHUB_REF_NAME"
 
   test:
     needs: tag
-    runs-on: ubuntu-latest
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
-        with: { node-version: 26 }
-      - run: bash .ci/run
+    uses: ./.github/workflows/test.yml
 
   build:
     needs: tag
@@ -48,9 +42,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
-        with: { node-version: 26 }
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with: { node-version: 26, package-manager-cache: false }
       # Pinned together with Zig, which must understand the linker flags that rustc passes.
       - uses: dtolnay/rust-toolchain@master
         with: { toolchain: "1.100", targets: "${{ matrix.target }}", components: llvm-tools }
@@ -61,7 +55,7 @@ jobs:
           echo "$RUNNER_TEMP/zig/bin" >> "$GITHUB_PATH"
       - run: npm ci
       - run: node scripts/release/build.mjs ${{ matrix.target }}
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: native-${{ matrix.target }}
           path: native/*.node
@@ -69,7 +63,7 @@ jobs:
           overwrite: true
       # Only one job uploads the loader: merging artifacts can corrupt files that share a name.
       - if: matrix.target == 'x86_64-unknown-linux-gnu'
-        uses: actions/upload-artifact@v5
+        uses: actions/upload-artifact@v7
         with:
           name: native-loader
           path: native/binding.cjs
@@ -81,16 +75,16 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-node@v5
-        with: { node-version: 26 }
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with: { node-version: 26, package-manager-cache: false }
       - run: npm ci
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with: { pattern: native-*, path: native, merge-multiple: true }
       - run: npm run build -- --typescript
       - run: npm run pack:local -- packed --all
       # Uploaded before the rehearsal, which runs packages that are not in the lock file.
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with: { name: packed, path: packed, if-no-files-found: error, overwrite: true }
       - run: npm run release:rehearse -- packed
 
@@ -110,16 +104,16 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/download-artifact@v6
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with: { name: packed, path: packed }
       - if: runner.os == 'Linux'
         run: >-
           docker run --rm --volume "$PWD:/source:ro" --workdir /source ${{ matrix.image }}
           node scripts/release/smoke.mjs packed ${{ matrix.platform }}
       - if: runner.os != 'Linux'
-        uses: actions/setup-node@v5
-        with: { node-version: 26 }
+        uses: actions/setup-node@v7
+        with: { node-version: 26, package-manager-cache: false }
       - if: runner.os != 'Linux'
         run: node scripts/release/smoke.mjs packed ${{ matrix.platform }}
 
@@ -132,15 +126,12 @@ jobs:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       # Trusted publishing needs npm 11.5.1 or later.
-      - uses: actions/setup-node@v5
-        with: { node-version: 26 }
-      - uses: actions/download-artifact@v6
+      - uses: actions/setup-node@v7
+        with: { node-version: 26, package-manager-cache: false }
+      - uses: actions/download-artifact@v8
         with: { name: packed, path: packed }
       - run: |
           node scripts/release/publish.mjs packed --provenance \
             --tag "$GITHUB_REF_NAME" --registry "$(npm config get registry)"
-        env:
-          # Set only for the first publication.
-          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}

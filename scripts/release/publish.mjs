@@ -1,7 +1,8 @@
 /**
  * `node scripts/release/publish.mjs DIR --tag TAG --registry URL [--provenance]`: publishes the
  * tarballs in DIR. It skips packages that an earlier attempt published, so it can be rerun after a
- * failure. If `NPM_TOKEN` is set, npm receives it as the registry's access token.
+ * failure. npm authenticates as a trusted publisher in the workflow, and otherwise as the user of
+ * `npm login`, whom it asks for the second factor.
  */
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -9,14 +10,6 @@ import { parseArgs } from "node:util";
 import { attempt, run, ScriptError, script } from "../steps.mjs";
 import { checkTag } from "./tag.mjs";
 import { readRelease } from "./tarballs.mjs";
-
-/** @param {string} registry */
-function npmEnvironment(registry) {
-  const { NPM_TOKEN: token } = process.env;
-  if (!token) return process.env;
-  const scope = registry.replace(/^https?:/, "").replace(/\/?$/, "/");
-  return { ...process.env, [`npm_config_${scope}:_authToken`]: token };
-}
 
 /**
  * Whether the registry already has this package. Throws if it has the same version from other
@@ -27,8 +20,7 @@ function npmEnvironment(registry) {
 async function isPublished({ name, version, gitHead, path }, registry) {
   const id = `${name}@${version}`;
   const args = ["view", id, "--json", "--registry", registry];
-  const env = npmEnvironment(registry);
-  const { output, errors, code } = await attempt("npm", args, { env, quiet: true });
+  const { output, errors, code } = await attempt("npm", args, { quiet: true });
   if (code !== 0) {
     if (/"code": *"E404"/.test(output)) return false;
     throw new ScriptError(`cannot tell whether ${id} is published:\n${output}${errors}`);
@@ -72,7 +64,7 @@ await script(async () => {
   const flags = ["--registry", registry, "--access", "public", "--tag", distTag];
   if (provenance) flags.push("--provenance");
   for (const { name, path } of pending) {
-    await run("npm", ["publish", path, ...flags], { env: npmEnvironment(registry), quiet: true });
+    await run("npm", ["publish", path, ...flags], { interactive: true });
     console.log(`published ${name}`);
   }
 });

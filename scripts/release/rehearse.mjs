@@ -51,7 +51,8 @@ async function publish(rehearsal, token = rehearsal.registry.ownerToken) {
   const { folder, release, registry } = rehearsal;
   const flags = ["--tag", `v${release.main.version}`, "--registry", registry.url];
   const args = ["scripts/release/publish.mjs", folder, ...flags];
-  const env = { ...isolatedEnvironment(rehearsal), NPM_TOKEN: token };
+  const scope = registry.url.replace(/^http:/, "");
+  const env = { ...isolatedEnvironment(rehearsal), [`npm_config_${scope}:_authToken`]: token };
   const { output, errors, code } = await attempt(process.execPath, args, { env, quiet: true });
   return { code, published: output.match(/(?<=^published ).*/gm) ?? [], log: output + errors };
 }

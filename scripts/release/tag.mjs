@@ -13,7 +13,7 @@ export function checkTag(tag, version) {
   throw new ScriptError(`version ${version} must be released from the tag v${version}, not ${tag}`);
 }
 
-if (process.argv[1] === import.meta.filename) {
+if (import.meta.main) {
   await script(async () => {
     const { version } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8"));
     checkTag(process.argv[2], version);

@@ -75,7 +75,10 @@ it.each([
   onTestFinished(() => void forbidding.close());
   const registry = `http://127.0.0.1:${(forbidding.address() as AddressInfo).port}`;
   const args = ["scripts/release/publish.mjs", cwd, "--registry", registry, ...flags];
-  const env = { PATH: process.env.PATH, NPM_TOKEN: "test" };
+  const env = {
+    PATH: process.env.PATH,
+    [`npm_config_${registry.slice("http:".length)}/:_authToken`]: "test",
+  };
   const { code, errors } = await attempt(process.execPath, args, { env, quiet: true });
   expect(errors).toContain(message);
   expect(code).toBe(1);
