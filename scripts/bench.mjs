@@ -36,7 +36,7 @@ export async function bench(args) {
   await step("bench", () => run(process.execPath, [program, ...args]));
 }
 
-if (process.argv[1] === import.meta.filename) {
+if (import.meta.main) {
   await script(async () => {
     const args = process.argv.slice(2);
     if (args.includes("--keep-addon")) await step("TypeScript", bundle);

@@ -76,7 +76,7 @@ export async function build(extra) {
   await step("TypeScript", bundle);
 }
 
-if (process.argv[1] === import.meta.filename) {
+if (import.meta.main) {
   await script(async () => {
     const [only, ...extra] = process.argv.slice(2);
     if (only === undefined) await build();

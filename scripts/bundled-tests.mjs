@@ -3,7 +3,7 @@
  * instead of hundreds, and the code under test runs bundled, as it does in the package.
  */
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { dirname, join, relative } from "node:path";
+import { dirname, join, normalize, relative, sep } from "node:path";
 import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import { filesUnder } from "./sources.mjs";
@@ -83,8 +83,9 @@ export async function bundleTests() {
     name: "bundled-tests",
     enforce: "pre",
     load(id) {
-      const bundle = bundles.get(id);
-      return bundle === undefined ? undefined : `import ${JSON.stringify(bundle)};`;
+      const bundle = bundles.get(normalize(id));
+      // Vite's ids have forward slashes on Windows too.
+      return bundle && `import ${JSON.stringify(bundle.replaceAll(sep, "/"))};`;
     },
   };
   const pure = Object.entries(metafile.outputs).flatMap(([path, { entryPoint }]) =>

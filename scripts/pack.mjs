@@ -146,7 +146,7 @@ function sourceFields() {
   return { repository: { type: "git", url: `git+${server}/${name}.git` }, gitHead };
 }
 
-if (process.argv[1] === import.meta.filename) {
+if (import.meta.main) {
   await script(async () => {
     const words = process.argv.slice(2);
     const all = words.includes("--all");

@@ -84,7 +84,7 @@ async function commitSources(project) {
   return `git+${pathToFileURL(folder).href}`;
 }
 
-if (process.argv[1] === import.meta.filename) {
+if (import.meta.main) {
   await script(async () => {
     const { passed, failed } = await testPackage();
     console.log(`${passed} passed, ${failed.length} failed`);

@@ -52,6 +52,6 @@ export async function verify(checks = CHECKS) {
   if (failed.length > 0) throw new ScriptError(`verify failed: ${failed.join(", ")}`);
 }
 
-if (process.argv[1] === import.meta.filename) {
+if (import.meta.main) {
   await script(() => verify([...CHECKS, ...EXTRA_CHECKS]));
 }

@@ -4,7 +4,7 @@
  */
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
-import { dirname, join, relative, resolve } from "node:path";
+import { dirname, join, relative, resolve, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
 import { staleBinding } from "../../scripts/sources.mjs";
@@ -16,12 +16,17 @@ import { moduleUses } from "./architecture/rust-modules.ts";
 
 const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
+/** A path from the root, with forward slashes on every system. */
+function fromRoot(...parts: readonly string[]): string {
+  return relative(ROOT, resolve(ROOT, ...parts)).replaceAll(sep, "/");
+}
+
 function filesUnder(folder: string, ending: RegExp): string[] {
   const path = join(ROOT, folder);
   if (!existsSync(path)) return [];
   return readdirSync(path, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile() && ending.test(entry.name))
-    .map((entry) => relative(ROOT, join(entry.parentPath, entry.name)))
+    .map((entry) => fromRoot(entry.parentPath, entry.name))
     .filter((file) => !file.includes("node_modules"))
     .sort();
 }
@@ -36,7 +41,7 @@ function importsOf(file: string): string[] {
   return [...read(file).matchAll(specifier)]
     .map(([, name]) => name!)
     .filter((name) => name.startsWith("."))
-    .map((name) => relative(ROOT, resolve(ROOT, dirname(file), name)));
+    .map((name) => fromRoot(dirname(file), name));
 }
 
 /** The layer of a path: its folder or file directly below ts/. */
@@ -251,7 +256,7 @@ function linksOf(
   page: string,
 ): { readonly target: string; readonly heading: string | undefined }[] {
   return [...read(page).matchAll(/\]\(([^):#]*)(?:#([\w-]+))?\)/g)].map(([, path, heading]) => ({
-    target: path === "" ? page : relative(ROOT, resolve(ROOT, dirname(page), path!)),
+    target: path === "" ? page : fromRoot(dirname(page), path!),
     heading,
   }));
 }

@@ -23,6 +23,7 @@ import { saveBackup } from "../../../ts/backup/writing/save.ts";
 import { encodeValue } from "../../../ts/base/codec/value.ts";
 import { RaftKVError } from "../../../ts/base/errors.ts";
 import { HASH_END } from "../../../ts/base/limits.ts";
+import { needsUnix } from "../../platform.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { scratchDirectory } from "../process/support/programs.ts";
 
@@ -153,7 +154,8 @@ test("the manifest describes the written files", async () => {
   expect([...files.keys()]).toEqual([carts, visits, "backup.json"]);
 });
 
-test.skipIf(process.platform === "win32")("only the owner can read a backup", async () => {
+test("only the owner can read a backup", async (context) => {
+  needsUnix(context, "file modes");
   const parent = scratchDirectory();
   chmodSync(parent, 0o755);
   const directory = join(parent, "daily", "today");
@@ -273,7 +275,8 @@ describe("while saving", () => {
     await expectCode(() => saveBackup(new Shards(), join(file, "below")), "BACKUP_FAILED");
   });
 
-  test("a symbolic link is followed, and a dangling one is rejected", async () => {
+  test("a symbolic link is followed, and a dangling one is rejected", async (context) => {
+    needsUnix(context, "symbolic links");
     const around = scratchDirectory();
     const [real, link] = [join(around, "real"), join(around, "link")];
     symlinkSync(real, link);

@@ -4,13 +4,15 @@ import { closeSync, openSync, readdirSync, statSync, utimesSync, writeFileSync }
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { FILE_CALL_MS_MAX } from "../../../ts/backup/storage/file-calls.ts";
+import { needsUnix } from "../../platform.ts";
 import { expectCode } from "../node/support/errors.ts";
 import { scratchDirectory } from "../process/support/programs.ts";
 import { bytesOf, MIB, namesIn, storageAt, testStorage } from "./support/storage-contract.ts";
 
 testStorage(async () => join(scratchDirectory(), "new", "storage"), 2 * MIB + 1);
 
-test.skipIf(process.platform === "win32")("only the owner can read the objects", async () => {
+test("only the owner can read the objects", async (context) => {
+  needsUnix(context, "file modes");
   const root = join(scratchDirectory(), "storage");
   await (await storageAt(root)).write("a/b", Buffer.of(1));
   const modes = ["", "a", "a/b"].map((name) => statSync(join(root, name)).mode & 0o777);
@@ -30,7 +32,8 @@ test("empty folders and the partial files of a crash do not pile up", async () =
   expect(left).toEqual([".partial", join(".partial", "running"), "d"]);
 });
 
-test.skipIf(process.platform === "win32")("a hung directory holds only one thread", async () => {
+test("a hung directory holds only one thread", async (context) => {
+  needsUnix(context, "named pipes");
   const root = scratchDirectory();
   // Opening a pipe without a writer blocks a thread, as a lost network mount does.
   const pipe = join(root, "pipe");
@@ -50,4 +53,13 @@ test.skipIf(process.platform === "win32")("a hung directory holds only one threa
   onTestFinished(() => closeSync(writer));
   const storage = await storageAt(root);
   await expect.poll(() => storage.write("again", Buffer.of(1))).toBe(true);
+});
+
+test("the files that macOS and Windows add to a folder are no objects", async () => {
+  const root = scratchDirectory();
+  const storage = await storageAt(root);
+  await storage.write("a/b", Buffer.of(1));
+  for (const name of [".DS_Store", "a/.DS_Store", "desktop.ini"])
+    writeFileSync(join(root, name), "");
+  expect(await namesIn(storage)).toEqual(["a/b"]);
 });

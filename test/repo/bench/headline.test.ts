@@ -33,6 +33,7 @@ import { shardsPlot } from "../../../bench/headline/shards-plot.ts";
 import { busiestThread, threadTimes } from "../../../bench/headline/threads.ts";
 import { parseOptions } from "../../../bench/options.ts";
 import { WORKLOADS } from "../../../bench/registry.ts";
+import { needsLinux } from "../../platform.ts";
 import { expectWellFormed } from "./xml.ts";
 
 const KEY_NAMES = Array.from({ length: SMALL_DATA.keys }, (_, rank) => keyAt(SMALL_DATA, rank));
@@ -273,7 +274,8 @@ test("the plot of shard counts has a bar for each fixed count", () => {
   expect(shardsPlot(RESULTS)).toBeNull();
 });
 
-test.runIf(process.platform === "linux")("the busiest thread is the one that ran longest", () => {
+test("the busiest thread is the one that ran longest", (context) => {
+  needsLinux(context, "/proc");
   const before = threadTimes([process.pid]);
   const after = new Map(before);
   const main = `/proc/${process.pid}/task/${process.pid}`;

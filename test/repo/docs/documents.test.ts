@@ -3,7 +3,7 @@
  * output must match the comments after its `console.log` calls.
  */
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { dirname, join, posix, sep } from "node:path";
 import { fileURLToPath } from "node:url";
 import { transformSync } from "esbuild";
 import { expect, it } from "vitest";
@@ -20,9 +20,9 @@ const USED = [
   ...["@nestjs", "@opentelemetry", "@types", "express", "express-rate-limit", "express-session"],
   ...["fastify", "keyv", "rate-limiter-flexible", "socket.io", "unstorage", "zod"],
 ];
-const pages = readdirSync(join(ROOT, "docs"), { recursive: true, encoding: "utf8" }).filter(
-  (name) => name.endsWith(".md") && dirname(name) !== "internals",
-);
+const pages = readdirSync(join(ROOT, "docs"), { recursive: true, encoding: "utf8" })
+  .map((name) => name.replaceAll(sep, "/"))
+  .filter((name) => name.endsWith(".md") && dirname(name) !== "internals");
 
 /** Required by NestJS. */
 const DECORATORS = { experimentalDecorators: true };
@@ -48,9 +48,14 @@ const programs = [
 function project(): string {
   const directory = scratchDirectory();
   mkdirSync(join(directory, "node_modules"));
-  symlinkSync(ROOT, join(directory, "node_modules/raft-kv"));
+  // On Windows only a junction needs no privilege. Other systems ignore the type.
+  symlinkSync(ROOT, join(directory, "node_modules/raft-kv"), "junction");
   for (const name of USED) {
-    symlinkSync(join(ROOT, "node_modules", name), join(directory, "node_modules", name));
+    symlinkSync(
+      join(ROOT, "node_modules", name),
+      join(directory, "node_modules", name),
+      "junction",
+    );
   }
   writeFileSync(join(directory, "package.json"), '{ "type": "module" }');
   return directory;
@@ -117,7 +122,7 @@ it("the docs index lists every page, and links between pages resolve", () => {
   for (const page of pages) {
     if (page !== "README.md") expect(readme).toContain(`](${page})`);
     for (const [, target = ""] of textOf(page).matchAll(/\]\(([\w-]+\.md)[^)]*\)/g)) {
-      expect(pages, page).toContain(join(dirname(page), target));
+      expect(pages, page).toContain(posix.join(dirname(page), target));
     }
   }
 });

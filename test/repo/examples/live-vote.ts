@@ -11,7 +11,8 @@ export async function start(): Promise<{ running: Running; url: string }> {
   return { running, url: line.split(" ")[1] as string };
 }
 
-export async function end({ process, ended }: Running): Promise<void> {
-  process.kill("SIGTERM");
-  expect(await ended).toMatchObject({ code: 0, errors: "" });
+export async function end({ process: child, ended }: Running): Promise<void> {
+  child.kill("SIGTERM");
+  // Windows ends the process without running its handler.
+  expect(await ended).toMatchObject({ code: process.platform === "win32" ? null : 0, errors: "" });
 }

@@ -18,6 +18,12 @@ const PARTIAL_IDLE_MS_MAX = 24 * 60 * 60 * 1000;
 const PUBLISH_ATTEMPTS = 3;
 /** What `link` reports on file systems without hard links, such as exFAT and some mounts. */
 const NO_HARD_LINKS = ["EPERM", "ENOTSUP", "ENOSYS", "EISDIR"];
+/** What systems put at the root of a volume, often unreadable, or in a folder that a user has opened. */
+const SYSTEM_FILES = new Set([
+  "lost+found",
+  ...[".DS_Store", ".Spotlight-V100", ".Trashes", ".TemporaryItems", ".fseventsd"],
+  ...["$RECYCLE.BIN", "System Volume Information", "desktop.ini", "Thumbs.db"],
+]);
 
 /** Keeps each object in a file that only its owner can read. The first write creates the root. */
 export class DirectoryStorage implements BackupStorage {
@@ -161,8 +167,8 @@ export class DirectoryStorage implements BackupStorage {
     const entries = await call(() => readdir(join(this.root, folder), { withFileTypes: true }));
     for (const entry of entries ?? []) {
       const name = folder + entry.name;
-      // At the root of a volume, only the superuser can read lost+found.
-      if (!name.startsWith(prefix) || name === PARTIAL_FOLDER || name === "lost+found") continue;
+      if (!name.startsWith(prefix) || name === PARTIAL_FOLDER || SYSTEM_FILES.has(entry.name))
+        continue;
       if (entry.isDirectory()) {
         yield* this.walk(`${name}/`, prefix, signal);
         continue;

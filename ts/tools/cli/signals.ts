@@ -44,10 +44,13 @@ export async function waitForShutdown(): Promise<void> {
   clearInterval(held);
 }
 
-/** Resolves on SIGINT or SIGTERM. Repeats are ignored, since `npx` forwards a terminal's signal. */
+/**
+ * Resolves on SIGINT, SIGTERM or Windows' SIGBREAK. Repeats are ignored, since `npx` forwards a
+ * terminal's signal.
+ */
 export function terminationSignal(): Promise<void> {
   return new Promise((resolve) => {
-    process.on("SIGINT", () => resolve()).on("SIGTERM", () => resolve());
+    for (const name of ["SIGINT", "SIGTERM", "SIGBREAK"]) process.on(name, () => resolve());
   });
 }
 

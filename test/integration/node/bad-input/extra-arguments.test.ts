@@ -110,8 +110,8 @@ function countParameters(declaration: string): number {
 
 /** The other folders have internal classes with the names of public types. */
 const FOLDERS = "{admin,calls/*,config/options,node/**,parts/**,tools/testing/**}";
-const texts = globSync(`${SOURCES}/${FOLDERS}/*.ts`).map((file) =>
-  readFileSync(file, "utf8").replaceAll(/\/\*\*.*?\*\/\s*?\n */gs, (doc) =>
+const texts = globSync(`${FOLDERS}/*.ts`, { cwd: SOURCES }).map((file) =>
+  readFileSync(join(SOURCES, file), "utf8").replaceAll(/\/\*\*.*?\*\/\s*?\n */gs, (doc) =>
     doc.includes("@internal") ? "private " : "",
   ),
 );

@@ -2,6 +2,7 @@
 import { existsSync, mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, it } from "vitest";
+import { needsUnix } from "../../../platform.ts";
 import { add, KEYS, open } from "../support/counters.ts";
 import { coreOf } from "../support/internals.ts";
 import { scratchDirectory } from "../support/nodes.ts";
@@ -21,13 +22,11 @@ it("a relative data directory is unaffected by a later chdir", async () => {
   await node.close();
 });
 
-it.skipIf(process.platform === "win32")(
-  "a relative data directory resolves through symlinks as the operating system does",
-  async () => {
-    process.chdir(scratchDirectory());
-    mkdirSync("releases/1", { recursive: true });
-    symlinkSync("releases/1", "current");
-    await (await open("current/../data")).close();
-    expect(existsSync(join("releases", "data", "format"))).toBe(true);
-  },
-);
+it("a relative data directory resolves through symlinks as the operating system does", async (context) => {
+  needsUnix(context, "symbolic links");
+  process.chdir(scratchDirectory());
+  mkdirSync("releases/1", { recursive: true });
+  symlinkSync("releases/1", "current");
+  await (await open("current/../data")).close();
+  expect(existsSync(join("releases", "data", "format"))).toBe(true);
+});

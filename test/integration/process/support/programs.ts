@@ -1,5 +1,6 @@
 /** Runs the small programs of this folder as child processes on the built package. */
 import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -31,8 +32,10 @@ export interface Running {
 const running = new Set<ChildProcess>();
 const directories: string[] = [];
 
-afterEach(() => {
-  for (const child of running) child.kill("SIGKILL");
+afterEach(async () => {
+  // Windows cannot remove a process's open files or its working directory.
+  const alive = [...running].filter((child) => child.kill("SIGKILL"));
+  await Promise.all(alive.map((child) => once(child, "exit")));
   for (const directory of directories.splice(0)) {
     rmSync(directory, { recursive: true, force: true });
   }

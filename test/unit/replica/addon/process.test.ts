@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterEach, expect, test } from "vitest";
+import { needsLinux } from "../../../platform.ts";
 import { open } from "./support.ts";
 
 const CHILD = fileURLToPath(new URL("child.mjs", import.meta.url));
@@ -61,7 +62,8 @@ test("a process can exit with operations in flight", async () => {
   expect(await exitOf(start("exit"))).toBe(7);
 });
 
-test.runIf(process.platform === "linux")("200 open/close cycles leak no resources", async () => {
+test("200 open/close cycles leak no resources", async (context) => {
+  needsLinux(context, "/proc");
   const child = start("rounds");
   const [[early, late]] = (await once(child, "message")) as [[number[], number[]]];
   // Pooled resources fluctuate, whereas a leak grows with every cycle.
@@ -78,16 +80,14 @@ test("opening on a worker thread gives a typed error", async () => {
   expect(await exitOf(child)).toBe(0);
 });
 
-test.runIf(process.platform === "linux")(
-  "terminating a worker closes its client and no other engine",
-  async () => {
-    const child = start("terminate");
-    const message = once(child, "message");
-    expect(await exitOf(child)).toBe(0);
-    const [[early, late]] = await message;
-    expect(late - early).toBeLessThan(10);
-  },
-);
+test("terminating a worker closes its client and no other engine", async (context) => {
+  needsLinux(context, "/proc");
+  const child = start("terminate");
+  const message = once(child, "message");
+  expect(await exitOf(child)).toBe(0);
+  const [[early, late]] = await message;
+  expect(late - early).toBeLessThan(10);
+});
 
 test("the addon outlives the worker that first loaded it", async () => {
   const child = fork(fileURLToPath(new URL("workers-only.mjs", import.meta.url)));
