@@ -168,7 +168,11 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.streams = new StreamsMonitor(
       partSource(STREAMS_KIND, () => active()?.keyspaces, openStreams),
     );
-    this.dashboard = new Dashboard(dashboardSource(active, this.events, () => this.adminPorts()));
+    this.dashboard = new Dashboard({
+      ...dashboardSource(active, this.events, () => this.adminPorts()),
+      awaited: () =>
+        this.state.name === "activating" ? this.state.core?.cluster.awaited : undefined,
+    });
     this.options = options;
     this.openEngine = open;
   }
