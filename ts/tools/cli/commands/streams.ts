@@ -21,7 +21,7 @@ const ACTIONS: ReadonlyMap<string, Action> = new Map<string, Action>([
 export const streams: CliCommand = {
   name: "streams",
   parameters: "ACTION [KEYSPACE] [NAME]",
-  summary: "show the lag of stream consumers, or remove one",
+  summary: "show consumer lag, and manage streams",
   details: [
     "status [KEYSPACE] shows each consumer's unprocessed entries, and the streams in which it is behind or failing.",
     "remove KEYSPACE STREAM deletes a stream with all its entries.",
