@@ -1,4 +1,4 @@
-// Generated from crates/addon/src (3e4c4d862bb07c21) by `npm run build`. Private.
+// Generated from crates/addon/src (df4bbdba93b7cd81) by `npm run build`. Private.
 
 /**
  * Which binding artifact the generated loader actually loaded: `'native'` for
@@ -676,6 +676,8 @@ export interface NativeOptions {
   heartbeatIntervalMs: number
   /** Milliseconds without a heartbeat before a follower starts an election. */
   electionTimeoutMs: number
+  /** Milliseconds within which deleted data leaves the directory's files. */
+  eraseWithinMs: number
   /** The minimum severity of log events: "error", "warn", "info" or "debug". */
   logLevel: string
   /** The event queue size, in bytes, at which the engine applies backpressure. */

@@ -208,6 +208,7 @@ const OPEN_CALLS: Readonly<Record<string, string | (() => Promise<void>)>> = {
   probeForClient: "no data",
   routes: "no keys or values",
   reportCalls: "the caller's own counts",
+  readLoad: "the caller's own counts, for the keyspaces that it may read",
   enableTransactions: "enables only what all members support",
 };
 

@@ -179,7 +179,12 @@ it("a part's name covers all its data, and only a writer creates it", async () =
   expect((await seen.list("delayed")).jobs).toHaveLength(1);
   await expectDenied(() => seen.add("forged"), "analyst", "write", "mail");
   const idle = seen.work(() => {});
-  await expectDenied(() => new Promise((_, reject) => idle.on("error", reject)), "analyst", "write", "mail");
+  await expectDenied(
+    () => new Promise((_, reject) => idle.on("error", reject)),
+    "analyst",
+    "write",
+    "mail",
+  );
   await idle.close();
   await expectDenied(() => seen.pause(), "analyst", "write", "mail");
   for (const open of [openChannels, openLocks])

@@ -87,6 +87,20 @@ describe("appending and reading", () => {
     expect(await entries(streams, "ü/ 1")).toEqual([...values, { list: [1] }]);
   });
 
+  it("continues after a position with a lower number, like one that a restore has undone", async () => {
+    const { streams } = await start();
+    const padding = "x".repeat(1_000);
+    await Promise.all(Array.from({ length: 300 }, () => streams.append("a", padding)));
+    await sleep(100);
+    await streams.append("a", "before");
+    await sleep(5);
+    const after = await streams.append("other", 1);
+    await sleep(5);
+    await streams.append("a", "after");
+    const records = await Array.fromAsync(streams.read("a", { after }));
+    expect(records.map(({ entry }) => entry)).toEqual(["after"]);
+  });
+
   it("appends once per idempotency key", async () => {
     const { streams } = await start();
     const first = await streams.append("a", 1, { id: "x" });

@@ -1,5 +1,6 @@
 /** The load that other processes report for the shards that this node leads. */
 import { parseCount } from "../../admin/traffic/counts.ts";
+import type { Role } from "../../base/roles.ts";
 import { READ_LOAD_INTERVAL_MS } from "../../calls/read/read-load.ts";
 
 /** The resolution of the times at which load counts. */
@@ -7,27 +8,29 @@ const SLOT_MS = 100;
 /** The parts into which a report is divided. */
 const PARTS = 10;
 
+/** `loadPerQueryToMissingKey`, or `undefined` unless this node leads the shard and the role may read it. */
+type MissingKeyLoad = (group: number, role: Role | undefined) => number | undefined;
+
 /**
  * Spreads each report over as much time as it covers. Otherwise a statistics interval would get now
  * two reports and now none, and the shard would split at half its limit. Reports are untrusted.
  */
 export class ReportedLoad {
-  private readonly missingKeyLoad: (group: number) => number | undefined;
+  private readonly missingKeyLoad: MissingKeyLoad;
   /** The load of each group, by the slot in which it counts. */
   private readonly slots = new Map<number, Map<number, number>>();
   private takenAt = 0;
 
-  /** `missingKeyLoad` is `loadPerQueryToMissingKey`, or `undefined` unless this node leads the shard. */
-  constructor(missingKeyLoad: (group: number) => number | undefined) {
+  constructor(missingKeyLoad: MissingKeyLoad) {
     this.missingKeyLoad = missingKeyLoad;
   }
 
   /** Takes a `ReadLoadReport`. */
-  add({ spanMs, shards }: Readonly<Record<string, unknown>>, now: number): void {
+  add({ spanMs, shards }: Readonly<Record<string, unknown>>, now: number, role?: Role): void {
     const partMs = Math.min(parseCount(spanMs), READ_LOAD_INTERVAL_MS.max) / PARTS;
     for (const shard of Array.isArray(shards) ? shards : []) {
       const [group = 0, load = 0, missing = 0] = [0, 1, 2].map((at) => parseCount(shard?.[at]));
-      const missingKeyLoad = this.missingKeyLoad(group);
+      const missingKeyLoad = this.missingKeyLoad(group, role);
       if (missingKeyLoad === undefined) continue;
       const share = (load + missing * missingKeyLoad) / PARTS;
       for (let part = 0; part < PARTS; part++) {

@@ -1,6 +1,7 @@
 /** Connects the statistics reporter to a node. */
 
 import type { SplitMergePolicyFields } from "../../base/policy.ts";
+import { may } from "../../base/roles.ts";
 import { READ_LOAD_CALL } from "../../calls/read/read-load.ts";
 import type { RpcHandler } from "../../calls/rpc/node-rpc.ts";
 import type { ReportedShard } from "../../cluster/directory/commands.ts";
@@ -20,16 +21,17 @@ export class NodeReporterPorts implements ReporterPorts {
   private readonly reported: ReportedLoad;
 
   constructor(core: Core, ports: NodeWorkflowPorts, keyspaces: LocalKeyspaces) {
-    this.reported = new ReportedLoad((group) => {
-      const replica = core.host.replica(group);
-      const isLed = replica?.leading === true && replica.machine instanceof NativeShard;
-      return isLed ? (replica.machine as NativeShard).loadPerQueryToMissingKey : undefined;
+    this.reported = new ReportedLoad((group, role) => {
+      const { leading, machine } = core.host.replica(group) ?? {};
+      if (!leading || !(machine instanceof NativeShard)) return undefined;
+      const isAllowed = role === undefined || may(role, "read", machine.keyspace);
+      return isAllowed ? machine.loadPerQueryToMissingKey : undefined;
     });
-    const take: RpcHandler = (report) => {
-      this.reported.add(report, ports.elapsed());
+    const take: RpcHandler = (report, { role }) => {
+      this.reported.add(report, ports.elapsed(), role);
       return core.clients.intervalMs();
     };
-    core.calls.handle(READ_LOAD_CALL, take, { fromClients: true });
+    core.calls.handle(READ_LOAD_CALL, take, { fromClients: true, fromRoles: true });
     this.ports = ports;
     this.keyspaces = keyspaces;
   }

@@ -54,12 +54,7 @@ function sizeOf(state: Pick<QueueState, HeapName>, heap: HeapName): number {
 }
 
 /** Counts the items with at most this rank, stopping at `limit`. */
-export function countUpTo(
-  state: QueueState,
-  heap: HeapName,
-  rank: number,
-  limit: number,
-): number {
+export function countUpTo(state: QueueState, heap: HeapName, rank: number, limit: number): number {
   const { entries } = state;
   const positions = [0];
   let count = 0;

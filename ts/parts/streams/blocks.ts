@@ -68,6 +68,13 @@ export function firstNumberOf(run: string): number {
   return readDigits(run, 0, NUMBER_DIGITS);
 }
 
+/** The position of a run's first entry. */
+export function firstPositionOf(run: string): string {
+  const tagAt = NUMBER_DIGITS + TIME_DIGITS;
+  const tag = run.slice(tagAt, NUMBER_DIGITS + COUNT_AT);
+  return positionOf(run.slice(NUMBER_DIGITS, tagAt), firstNumberOf(run), tag);
+}
+
 /** Adds a run's entries after a position to `records`. Returns the number of its last entry. */
 export function decodeRun(run: string, after: string, records: StreamRecord[]): number {
   const reader = new Reader(Buffer.from(run, "latin1"));

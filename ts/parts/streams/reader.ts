@@ -1,7 +1,7 @@
 /** Reads a stream's entries in order, from its segments and its head. */
 import { pause } from "../../base/flow/deadline.ts";
 import { RaftKVError } from "../../node/core-api.ts";
-import { decodeRun, firstNumberOf, type StreamRecord } from "./blocks.ts";
+import { decodeRun, firstNumberOf, firstPositionOf, type StreamRecord } from "./blocks.ts";
 import { headKey, isRestoring, type StreamsConnection } from "./connection.ts";
 import type { HeadPage, HeadSummary } from "./module.ts";
 import { later, numberOf, START } from "./position.ts";
@@ -41,8 +41,9 @@ export async function readPage(
     // Retention has overtaken a reader that starts at the oldest entry. It stops at the head.
     if (dropped !== droppedBefore) [attempts, droppedBefore] = [0, dropped];
     const from = later(after, dropped);
-    const runs = from < sealed ? await readSegments(connection, stream, from) : run ? [run] : [];
-    const records = decodeRuns(runs, from);
+    const records: StreamRecord[] = [];
+    if (from < sealed) decodeSegments(await readSegments(connection, stream, from), from, records);
+    else if (run) decodeRun(run, from, records);
     if (records.length > 0 || from >= last) return { records, last };
   }
   throw historyGone(
@@ -63,15 +64,21 @@ async function readSegments(
   );
 }
 
-/** Stops at a gap, since segments may be dropped while they are read. */
-function decodeRuns(runs: readonly (string | undefined)[], after: string): StreamRecord[] {
-  const records: StreamRecord[] = [];
+/**
+ * Stops at a gap, since segments may be dropped while they are read. A position that a restore has
+ * undone can have any number, so there is no gap before a segment that starts at or before `after`.
+ */
+function decodeSegments(
+  runs: readonly (string | undefined)[],
+  after: string,
+  records: StreamRecord[],
+): void {
   let number = numberOf(after);
   for (const run of runs) {
-    if (run === undefined || firstNumberOf(run) > number + 1) break;
+    if (run === undefined) return;
+    if (firstNumberOf(run) > number + 1 && firstPositionOf(run) > after) return;
     number = decodeRun(run, after, records);
   }
-  return records;
 }
 
 function historyGone({ keyspace: { name } }: StreamsConnection, problem: string): RaftKVError {
