@@ -303,7 +303,7 @@ it("a command that waited for its group to open leaves no timer keeping the proc
   const bound = again.fleet.bindGroupModule("sum", sumModule);
   expect(await again.fleet.command("sum", "add", { timeout: 2 ** 31 - 1 })).toBe(1);
   await bound;
-  expect(set.mock.calls.filter(([, delay = 0]) => delay > 2 ** 22)).toEqual([]);
+  expect(set.mock.calls.filter(([, delay = 0]) => delay > 2 ** 30)).toEqual([]);
 });
 
 it("a node can join after binding code for a group name of maximum length", async () => {

@@ -80,6 +80,7 @@ function createShard() {
     callers: { evicted: () => undefined, acknowledged: () => 0 },
     heap: new CacheEvictor(2 ** 30),
     decodeLimiter: new DecodeLimiter(),
+    erasure: { withinMs: 24 * HOUR_MS, canRetireIds: () => false },
     hasOthers: () => true,
     isListening: true,
     failed: (error: unknown) => expect.unreachable(String(error)),
