@@ -17,6 +17,8 @@ export class ControlEntries {
   private readonly clock: ShardClock;
   /** Callbacks that end the pending calls with an unknown outcome. */
   private readonly pending = new Set<() => void>();
+  /** The entries that wait for bulk operations. Later ones must not overtake them. */
+  private readonly held = new Set<() => void>();
 
   /** The transfer steps that may be in the log, and whose results have yet to arrive. */
   stepsInFlight = 0;
@@ -49,9 +51,28 @@ export class ControlEntries {
         this.sendStep(step, onResult);
       };
       this.pending.add(giveUp);
-      if (this.bulk.isBlocking) this.bulk.hold(send);
-      else send();
+      this.afterBulk(send);
     });
+  }
+
+  /**
+   * Lets pending bulk operations go first, unless they wait for a unique check. That may need this
+   * very entry, to open a received range or to complete an index.
+   */
+  private afterBulk(send: () => void): void {
+    const { bulk, held } = this;
+    if (!bulk.isBlocking) send();
+    else if (bulk.isBehindCheck && held.size === 0) {
+      send();
+      // The flush at the end of the turn would wait for them too.
+      this.queues.flush();
+    } else {
+      held.add(send);
+      bulk.hold(() => {
+        held.delete(send);
+        send();
+      });
+    }
   }
 
   private sendStep(step: StepCommand, onResult: (effect: unknown) => void): void {
@@ -79,7 +100,7 @@ export class ControlEntries {
         this.queues.sendAlone({ call: null, write, onResult });
       };
       this.pending.add(giveUp);
-      if (yieldsToBulk && this.bulk.isBlocking) this.bulk.hold(send);
+      if (yieldsToBulk) this.afterBulk(send);
       else send();
     });
   }
@@ -88,6 +109,7 @@ export class ControlEntries {
   giveUp(): void {
     for (const giveUp of this.pending) giveUp();
     this.pending.clear();
+    this.held.clear();
     this.stepsInFlight = 0;
   }
 }

@@ -27,6 +27,8 @@ interface BulkOperation {
   /** The progress of prefetching evicted keys into the page cache on another thread. */
   disk?: "is read" | "was read";
   alarms?: EarlierAlarms;
+  /** Whether it has run, although it may have to run again. */
+  hasStarted?: true;
 }
 
 /**
@@ -52,6 +54,11 @@ export class BulkOperations {
   /** Whether new work must wait. */
   get isBlocking(): boolean {
     return this.waiting.length > 0;
+  }
+
+  /** Whether no operation has started, and the first waits for another write's unique check. */
+  get isBehindCheck(): boolean {
+    return this.context.queues.isChecking && this.waiting[0]?.hasStarted !== true;
   }
 
   /** Defers work until no bulk operation is pending. */
@@ -84,6 +91,7 @@ export class BulkOperations {
     while (queues.isIdle && queues.held.size === 0) {
       const next = this.waiting[0];
       if (next === undefined || next.disk === "is read") break;
+      next.hasStarted = true;
       const [hasRun, added] = keys.addedBy(() => this.run(next));
       const end = () => {
         if (hasRun) this.waiting.shift();

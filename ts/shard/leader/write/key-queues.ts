@@ -411,8 +411,14 @@ export class KeyQueues {
   get isIdle(): boolean {
     const isWritten = this.unproposed + this.sections.length + this.inFlight.size === 0;
     const isLoaded = this.loader.isIdle;
-    const isChecked = this.checks.checking.size === 0;
-    return isWritten && isLoaded && isChecked && this.admission.isIdle && this.deferred.isIdle;
+    return (
+      isWritten && isLoaded && !this.isChecking && this.admission.isIdle && this.deferred.isIdle
+    );
+  }
+
+  /** Whether a batch waits for the check of its unique terms. */
+  get isChecking(): boolean {
+    return this.checks.checking.size > 0;
   }
 
   private get unproposed(): number {
