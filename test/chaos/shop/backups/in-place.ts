@@ -21,6 +21,11 @@ interface Supervisor {
 /** Runs a restore with these arguments to its end. */
 type Restore = (location: string, options: object) => Promise<unknown>;
 
+/** Only a node that runs the models can check their unique indexes, and so restore them. */
+function withModels({ nodes }: ChaosCluster): ChaosNode[] {
+  return nodes.filter(({ zone }) => zone !== "callers");
+}
+
 export function restoreFaults(shop: Supervisor, archive: Archive, timeline: Timeline): Fault[] {
   /** Returns the whole shop to a backup or a point, while its actions continue. */
   const rewind = async (cluster: ChaosCluster, restore: Restore): Promise<string> => {
@@ -48,7 +53,7 @@ export function restoreFaults(shop: Supervisor, archive: Archive, timeline: Time
     name: "restore",
     isExclusive: true,
     begin: async (cluster) => {
-      const node = pick(cluster.random, cluster.nodes);
+      const node = pick(cluster.random, withModels(cluster));
       const wrong = await node.call<string[]>("restoreWithEachFlag", archive.newLocation("backup"));
       if (wrong.length > 0) throw new Error(wrong.join("\n"));
       const undid = await rewind(cluster, (...args) => node.call("restore", ...args));
@@ -63,8 +68,8 @@ export function restoreFaults(shop: Supervisor, archive: Archive, timeline: Time
     name: "interrupted restore",
     isExclusive: true,
     begin: async (cluster) => {
-      const victim = pick(cluster.random, cluster.nodes);
-      const other = cluster.nodes.find((it) => it !== victim)!;
+      const victim = pick(cluster.random, withModels(cluster));
+      const other = withModels(cluster).find((it) => it !== victim)!;
       const keyspace = pick(cluster.random, ["accounts", "orders", "payments"]);
       const undid = await rewind(cluster, async (...args) => {
         await victim.call("restoreUntil", keyspace, ...args);
