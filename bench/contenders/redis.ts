@@ -23,6 +23,8 @@ export const WAIT_FOR_REPLICA: Command = ["wait", 1, WAIT_MS_MAX];
 export interface RedisClient {
   set(key: string, value: string): Promise<unknown>;
   get(key: string): Promise<string | null>;
+  mget(...keys: string[]): Promise<(string | null)[]>;
+  evalsha(script: string, keys: number, ...args: string[]): Promise<unknown>;
   incr(key: string): Promise<unknown>;
   script(subcommand: "LOAD", source: string): Promise<unknown>;
   pipeline(commands: readonly Command[]): { exec(): Promise<[Error | null, unknown][]> };

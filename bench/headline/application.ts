@@ -10,35 +10,50 @@ import {
   blockPeriodically,
   type KeyValueStore,
   runCallers,
+  runOperations,
   type Sample,
   sharedNow,
   type Window,
 } from "./closed-loop.ts";
 import { type Connection, type Endpoint, openConnection } from "./connections.ts";
 import { forEachKey, keySource, nameOf, newValue } from "./data.ts";
-import { sessionOf, startService } from "./http-service.ts";
+
 import { runArrivals } from "./open-loop.ts";
+import { PARTS } from "./parts/all.ts";
+import { PartCallers } from "./parts/callers.ts";
+import type { PartName } from "./parts/part.ts";
 import { checkReceipts, type Quotas, quotaStore, type Receipts } from "./quotas.ts";
-import { type CheckoutLoad, type DataSet, SMALL_DATA } from "./scenarios.ts";
+import { fillSite, type Site, serveRequest } from "./requests.ts";
+import type { CheckoutLoad, DataSet } from "./scenarios.ts";
+
+interface ClosedLoop {
+  readonly callers: number;
+  readonly window: Window;
+}
 
 let connection: Connection;
 let tellers: Tellers;
 let quotas: Quotas;
 let customers: Customers;
+let site: Site;
+let part: PartCallers;
+
 /** The store of the current data set, and the source of its keys. */
 let store: KeyValueStore;
 let nextKey: () => string;
 /** By the name of the data set. */
 const receipts = new Map<string, Receipts>();
+const parts = new Map<string, PartCallers>();
 
 /** Metrics are collected this long before the window, to keep their cost out of it. */
 const METRICS_LEAD_MS = 50;
 
-async function run(load: { callers: number; readShare: number; window: Window }): Promise<Sample> {
+/** Adds the share of local reads to the sample of a load. */
+async function countingReads(load: Promise<Sample>, { from }: Window): Promise<Sample> {
   const { followerReads } = connection;
   const [sample, before] = await Promise.all([
-    runCallers(store, nextKey, load.callers, load.readShare, load.window),
-    sleep(Math.max(0, load.window.from - METRICS_LEAD_MS - sharedNow())).then(followerReads),
+    load,
+    sleep(Math.max(0, from - METRICS_LEAD_MS - sharedNow())).then(followerReads),
   ]);
   const after = await followerReads?.();
   if (!before || !after) return sample;
@@ -59,15 +74,30 @@ async function openStore(data: DataSet): Promise<KeyValueStore> {
   return quotaStore(quotas, receiptsOf(data));
 }
 
-async function openShop(): Promise<void> {
+async function openShop({ isSite }: DataSet): Promise<void> {
   if (connection.openShop === undefined) throw new Error("this contender runs no checkouts");
   const shop = await connection.openShop();
   customers ??= new Customers(shop);
+  if (!isSite) return;
+  if (connection.openSite === undefined) throw new Error("this contender serves no requests");
+  site = await connection.openSite();
+  await customers.work();
 }
 
-async function writeOnce(): Promise<void> {
-  const key = nextKey();
-  await store.set(key, newValue(key));
+async function openPart(name: PartName, data: DataSet): Promise<PartCallers> {
+  if (connection.openPart === undefined) throw new Error("this contender has no parts");
+  const user = await connection.openPart(PARTS[name], data);
+  return parts.getOrInsertComputed(nameOf(data), () => new PartCallers(user));
+}
+
+async function fillKey(data: DataSet, key: string): Promise<unknown> {
+  if (data.part) return part.user.fill?.(key, newValue(key));
+  if (data.isSite) return fillSite(site, customers, key);
+  return data.isShop ? customers.shop.restock(key) : store.set(key, newValue(key));
+}
+
+function request(sessionId: string): Promise<void> {
+  return serveRequest(site, customers, sessionId, nextKey());
 }
 
 const calls = {
@@ -75,34 +105,33 @@ const calls = {
     connection = await openConnection(endpoint, packageLoader(peersFolder));
   },
   async use(data: DataSet) {
-    if (data.isShop) await openShop();
+    if (data.isShop) await openShop(data);
+    else if (data.part) part = await openPart(data.part, data);
     else store = await openStore(data);
     nextKey = keySource(data);
   },
-  fill: (data: DataSet) =>
-    forEachKey(data, (key) =>
-      data.isShop ? customers.shop.restock(key) : store.set(key, newValue(key)),
-    ),
-  run,
+  fill: (data: DataSet) => forEachKey(data, (key) => fillKey(data, key)),
+  run: ({ callers, readShare, window }: ClosedLoop & { readShare: number }) =>
+    countingReads(runCallers(store, nextKey, callers, readShare, window), window),
+  operate: ({ callers, window }: ClosedLoop) =>
+    countingReads(part.run(nextKey, callers, window), window),
+  request: ({ callers, window }: ClosedLoop) =>
+    countingReads(runOperations(request, nextKey, callers, window), window),
   arrive: ({ perSecond, window }: { perSecond: number; window: Window }) =>
-    runArrivals(writeOnce, perSecond, window),
+    countingReads(
+      runArrivals(() => request(nextKey()), perSecond, window),
+      window,
+    ),
   receipts: async (data: DataSet) => receiptsOf(data),
   audit: (all: readonly Receipts[]) => checkReceipts(quotas, all),
   checkout: ({ load, window }: { load: CheckoutLoad; window: Window }) =>
     customers.run(load, nextKey, window),
-  jobsOwed: async (_: null) => customers.jobsOwed(),
+  jobsOwed: async ({ isShop }: DataSet) => (isShop ? customers : part).jobsOwed(),
   checkoutLedger: async (_: null) => customers.takeLedger(),
   auditCheckouts: (ledgers: readonly Ledger[]) => auditCheckouts(customers.shop, ledgers),
   block: (window: Window) => blockPeriodically(window),
   get: (key: string) => store.get(key),
   set: ({ key, value }: { key: string; value: string }) => store.set(key, value),
-  async serve({ createsSessions }: { createsSessions: boolean }) {
-    const state = await connection.openServiceState?.();
-    if (state === undefined) throw new Error("this contender has no HTTP service");
-    if (createsSessions)
-      await forEachKey(SMALL_DATA, (id) => state.createSession(id, sessionOf(id)));
-    return startService(state);
-  },
   async openBank({ data, fills }: { data: DataSet; fills: boolean }) {
     tellers = new Tellers(await connection.openBank(data));
     if (fills) await tellers.bank.fill();

@@ -1,6 +1,7 @@
 /** The checkout: one transaction with an ID that takes stock, stores an order and adds a job. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { runCallers, type Sample, sharedNow, type Window } from "./closed-loop.ts";
+import { runOperations, type Sample, type Window } from "./closed-loop.ts";
+import { newValue } from "./data.ts";
 import { checkReceipts, isAudited, type Receipts } from "./quotas.ts";
 import type { CheckoutLoad } from "./scenarios.ts";
 
@@ -54,8 +55,6 @@ export class Customers {
   };
   private serial = 0;
   private isWorking = false;
-  private window: Window = { from: 0, to: 0 };
-  private jobsInWindow = 0;
   private jobs = 0;
   readonly shop: Shop;
 
@@ -63,19 +62,21 @@ export class Customers {
     this.shop = shop;
   }
 
-  async run(load: CheckoutLoad, nextArticle: () => string, window: Window): Promise<Sample> {
-    const { form, callers, hasWorkers } = load;
-    const queue = hasWorkers ? "receipts" : "backlog";
-    [this.window, this.jobsInWindow] = [window, 0];
-    if (hasWorkers && !this.isWorking) {
-      this.isWorking = true;
-      await this.shop.work(queue, (orderId) => this.process(orderId));
-    }
-    const set = (article: string, text: string) =>
-      this.buy({ id: `${process.pid}-${this.serial++}-${article}`, article, text, queue }, form);
-    const get = (orderId: string) => this.shop.textOf(orderId);
-    const sample = await runCallers({ get, set }, nextArticle, callers, 0, window);
-    return hasWorkers ? { ...sample, jobs: this.jobsInWindow } : sample;
+  /** Runs checkouts whose jobs have no workers. */
+  run({ form, callers }: CheckoutLoad, nextArticle: () => string, window: Window): Promise<Sample> {
+    return runOperations(
+      (article) => this.buy(article, form, "backlog"),
+      nextArticle,
+      callers,
+      window,
+    );
+  }
+
+  /** Starts this process's worker for the receipts, unless it runs already. */
+  async work(): Promise<void> {
+    if (this.isWorking) return;
+    this.isWorking = true;
+    await this.shop.work("receipts", (orderId) => this.process(orderId));
   }
 
   /** The jobs that this process added for the workers, less those that its worker ran. */
@@ -89,7 +90,10 @@ export class Customers {
     return { ...this.ledger, orders: orders.splice(0), processed: processed.splice(0) };
   }
 
-  private async buy(order: Order, form: CheckoutLoad["form"]): Promise<void> {
+  async buy(article: string, form: CheckoutLoad["form"], queue: QueueName): Promise<void> {
+    const id = `${process.pid}-${this.serial++}-${article}`;
+    const order = { id, article, text: newValue(article), queue };
+
     const left = await this.shop.checkout(order, form);
     if (!(left >= 0 && left < OPENING_STOCK)) throw new Error(`${order.id} returned ${left}`);
     const { added, orders, receipts } = this.ledger;
@@ -100,9 +104,8 @@ export class Customers {
   }
 
   private process(orderId: string): void {
-    const now = sharedNow();
     this.jobs++;
-    if (now >= this.window.from && now < this.window.to) this.jobsInWindow++;
+
     // An order's ID ends with its article.
     if (isAudited(orderId)) this.ledger.processed.push(orderId);
   }

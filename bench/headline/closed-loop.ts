@@ -71,6 +71,16 @@ export async function runCallers(
   return { operations, reads, writes };
 }
 
+/** As `runCallers`, for one kind of operation. */
+export function runOperations(
+  operate: (key: string, text: string) => Promise<unknown>,
+  nextKey: () => string,
+  callers: number,
+  window: Window,
+): Promise<Sample> {
+  return runCallers({ get: async () => {}, set: operate }, nextKey, callers, 0, window);
+}
+
 /**
  * Blocks the event loop for 10 ms in every 20, in phase with other processes. It sleeps instead of
  * spinning, which would take the cores from processes that stand for other machines.

@@ -1,7 +1,7 @@
 /** Connects an application process to a contender. Connections last until the process exits. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { connect, createNode, type NodeOptions, openStore, type RaftKVFunctions } from "raft-kv";
-import { openLimiter, openSessions } from "raft-kv/parts";
+
 import { connectEtcdLeader, operationsOf } from "../contenders/etcd.ts";
 import type { PackageLoader } from "../contenders/peers.ts";
 import { connectRedis, replicatedWriter } from "../contenders/redis.ts";
@@ -12,19 +12,16 @@ import { redisBank } from "../transactions/redis-bank.ts";
 import type { Shop } from "./checkouts.ts";
 import type { FollowerReads, KeyValueStore } from "./closed-loop.ts";
 import { nameOf, numberOf } from "./data.ts";
-import { RATE_LIMIT, SESSION_TTL_MS, type ServiceState, type Session } from "./http-service.ts";
-import { INDEXED_SCRIPT, openModel, ownedUseOf, parseOwnedQuota } from "./models.ts";
+
+import { INDEXED_SCRIPT, openIndexedQuotas, ownedUseOf, parseOwnedQuota } from "./models.ts";
+import type { Part, PartUser, Redis } from "./parts/part.ts";
 import { parseQuota, QUOTA_SCRIPT, type Quotas, quotaModule, useOf } from "./quotas.ts";
 import { raftKvShop, SHOP_KEYSPACES } from "./raft-kv-shop.ts";
 import { redisShop } from "./redis-shop.ts";
+import { REQUEST_KEYSPACES, raftKvSite, redisSite, type Site } from "./requests.ts";
 import { type DataSet, PROCESSES } from "./scenarios.ts";
 
 const STARTUP_TIMEOUT_MS = 90_000;
-
-/** A fixed window, like the default algorithm of `openLimiter`. */
-const CONSUME_SCRIPT = `local used = redis.call("INCR", KEYS[1])
-if used == 1 then redis.call("PEXPIRE", KEYS[1], ARGV[1]) end
-return used`;
 
 export type Endpoint =
   | { readonly kind: "members" | "shared"; readonly options: NodeOptions }
@@ -43,7 +40,8 @@ export interface Connection {
   openQuotas?(data: DataSet): Promise<Quotas>;
   openShop?(): Promise<Shop>;
   followerReads?(): Promise<FollowerReads>;
-  openServiceState?(): Promise<ServiceState>;
+  openSite?(): Promise<Site>;
+  openPart?(part: Part, data: DataSet): Promise<PartUser>;
 }
 
 export async function openConnection(
@@ -110,7 +108,7 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
   };
   const openQuotas = async (data: DataSet): Promise<Quotas> => {
     const openOne = async (name: string) => {
-      const quotas = await (data.model ? openModel(kv, name, data.model) : openModule(kv, name));
+      const quotas = await (data.isIndexed ? openIndexedQuotas : openModule)(kv, name);
       await waitUntilSettled(kv, name, replicas);
       return quotas;
     };
@@ -121,27 +119,26 @@ function openRaftKv(kv: RaftKVFunctions, replicas: number): Connection {
       read: (key) => quotasOf(key).read(key),
     };
   };
-  const openServiceState = async (): Promise<ServiceState> => {
-    const [sessions, limiter] = await Promise.all([
-      openSessions<Session>("sessions", { kv, lifetime: SESSION_TTL_MS }),
-      openLimiter("limits", { kv, limits: RATE_LIMIT }),
-    ]);
-    await Promise.all(["sessions", "limits"].map((name) => waitUntilSettled(kv, name, replicas)));
-    return {
-      createSession: (id, session) => sessions.create(id, session),
-      getSession: (id) => sessions.get(id),
-      updateSession: (id, { seenAt }) => sessions.update(id, { seenAt }),
-      consume: async (user) => (await limiter.consume(user)).remaining,
-    };
+  const settle = (names: readonly string[]) =>
+    Promise.all(names.map((name) => waitUntilSettled(kv, name, replicas)));
+  const openPart = async (part: Part, data: DataSet) => {
+    const user = await part.onRaftKv(kv, nameOf(data), data);
+    await settle([nameOf(data)]);
+    return user;
+  };
+  const openSite = async () => {
+    const site = await raftKvSite(kv);
+    await settle(REQUEST_KEYSPACES);
+    return site;
   };
   const openBank = async (data: DataSet) =>
     raftKvBank(kv, nameOf(data), await open(nameOf(data), data));
   const openShop = async () => {
     const shop = await raftKvShop(kv);
-    await Promise.all(SHOP_KEYSPACES.map((name) => waitUntilSettled(kv, name, replicas)));
+    await settle(SHOP_KEYSPACES);
     return shop;
   };
-  return { openStore: openStores, openShop, openQuotas, openServiceState, openBank };
+  return { openStore: openStores, openShop, openQuotas, openPart, openSite, openBank };
 }
 
 /** Opens the keyspaces among which a data set is divided, and returns the one for each key. */
@@ -199,25 +196,10 @@ async function waitUntilSettled(
 async function openRedis(packages: PackageLoader, host: string, port: number): Promise<Connection> {
   const reader = await connectRedis(packages, port, { host });
   const write = await replicatedWriter(await connectRedis(packages, port, { host }));
-  const openServiceState = async (): Promise<ServiceState> => {
-    const script = String(await reader.script("LOAD", CONSUME_SCRIPT));
-    const save = (id: string, session: Session, condition: "NX" | "XX") =>
-      write(["set", `session:${id}`, JSON.stringify(session), "PX", SESSION_TTL_MS, condition]);
-    return {
-      createSession: (id, session) => save(id, session, "NX"),
-      getSession: async (id) => {
-        const text = await reader.get(`session:${id}`);
-        return text === null ? undefined : JSON.parse(text);
-      },
-      updateSession: async (id, session) => (await save(id, session, "XX")) === "OK",
-      consume: async (user) => {
-        const used = await write(["evalsha", script, 1, `limit:${user}`, RATE_LIMIT.per]);
-        return RATE_LIMIT.points - Number(used);
-      },
-    };
-  };
+  const load = async (script: string) => String(await reader.script("LOAD", script));
+  const redis: Redis = { reader, write, load, address: { host, port }, packages };
   const openIndexed = async (): Promise<Quotas> => {
-    const script = String(await reader.script("LOAD", INDEXED_SCRIPT));
+    const script = await load(INDEXED_SCRIPT);
     const keysOf = (key: string) => [`owned:${key}`, "by-owner", "by-used"];
     return {
       use: (key, note) =>
@@ -229,9 +211,9 @@ async function openRedis(packages: PackageLoader, host: string, port: number): P
     };
   };
   const openQuotas = async (data: DataSet): Promise<Quotas> => {
-    if (data.model === "indexed") return openIndexed();
+    if (data.isIndexed) return openIndexed();
     const prefix = `${nameOf(data)}:`;
-    const script = String(await reader.script("LOAD", QUOTA_SCRIPT));
+    const script = await load(QUOTA_SCRIPT);
     return {
       use: (key, note) =>
         write(["evalsha", script, 1, prefix + key, ...useOf(note)]) as Promise<number>,
@@ -245,7 +227,12 @@ async function openRedis(packages: PackageLoader, host: string, port: number): P
     get: (key) => reader.get(key),
     set: (key, value) => write(["set", key, value]),
   };
-  const openBank = () => redisBank(packages, host, port);
-  const openShop = () => redisShop(reader, write, () => connectRedis(packages, port, { host }));
-  return { openStore: async () => store, openShop, openQuotas, openServiceState, openBank };
+  return {
+    openStore: async () => store,
+    openQuotas,
+    openShop: () => redisShop(redis),
+    openSite: () => redisSite(redis),
+    openPart: (part, data) => part.onRedis(redis, nameOf(data), data),
+    openBank: () => redisBank(packages, host, port),
+  };
 }

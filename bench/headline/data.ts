@@ -8,10 +8,11 @@ const FILL_CALLERS = 1024;
 const ZIPF_DRAWS = 2 ** 19;
 
 /** A name that is unique to the data set. */
-export function nameOf({ keys, shards, stores, hasQuotas, model, isShop }: DataSet): string {
-  if (isShop) return `shop-${keys}`;
+export function nameOf(data: DataSet): string {
+  const { keys, shards, stores, hasQuotas, isIndexed, isShop, part } = data;
+  if (isShop || part) return `${part ?? "shop"}-${keys}`;
   const layout = `${shards ? `-on-${shards}` : ""}${stores ? `-in-${stores}` : ""}`;
-  return `${model ?? (hasQuotas ? "quotas" : "store")}-${keys}${layout}`;
+  return `${isIndexed ? "indexed" : hasQuotas ? "quotas" : "store"}-${keys}${layout}`;
 }
 
 /** The key with a popularity rank. All have equal lengths, so none is a prefix of another. */
@@ -64,11 +65,12 @@ export function drawKeys(data: DataSet, count: number): string[] {
 }
 
 /**
- * Returns the source of a process's keys. Those of a large data set are uniform and drawn for
- * each call, because popular keys or a repeating list would stay in the caches.
+ * Returns the source of a process's keys. Those of other data sets than the small one are uniform
+ * and drawn for each call, because popular keys or a repeating list would stay in the caches.
  */
 export function keySource(data: DataSet): () => string {
-  if (data.keys > SMALL_DATA.keys) return () => keyAt(data, Math.floor(Math.random() * data.keys));
+  if (data.keys !== SMALL_DATA.keys)
+    return () => keyAt(data, Math.floor(Math.random() * data.keys));
   const drawn = drawKeys(data, ZIPF_DRAWS);
   let next = 0;
   return () => {

@@ -1,20 +1,6 @@
 /** Headline results as Markdown tables and as console lines. */
-import {
-  evaluateTargets,
-  type Figure,
-  figureOf,
-  ratioToRedis,
-  type ScenarioResult,
-  scenarioOf,
-  type Verdict,
-} from "./results.ts";
-import { CONTENDER_NAMES, CONTENDERS, type ContenderName, type Entrant } from "./scenarios.ts";
-
-const METRICS = {
-  throughputRatio: "throughput",
-  latencyRatio: "median latency",
-  readP99: "read p99",
-} as const;
+import { type Figure, figureOf, ratioToRedis, type ScenarioResult, scenarioOf } from "./results.ts";
+import { CONTENDER_NAMES, CONTENDERS, type ContenderName } from "./scenarios.ts";
 
 /** Formats a number with three significant digits. */
 export function numberText(value: number): string {
@@ -47,13 +33,6 @@ export function contendersOf({ rounds }: ScenarioResult): ContenderName[] {
   return CONTENDER_NAMES.filter((name) => rounds[name] !== undefined);
 }
 
-/** The contenders and the baseline that have rounds, with their labels. */
-function entrantsOf(result: ScenarioResult): [name: Entrant, label: string][] {
-  const entrants = contendersOf(result).map((name): [Entrant, string] => [name, CONTENDERS[name]]);
-  const label = `${CONTENDERS.members}, ${scenarioOf(result).baseline?.label}`;
-  return result.rounds.baseline === undefined ? entrants : [...entrants, ["baseline", label]];
-}
-
 export function table(head: readonly string[], rows: readonly (readonly string[])[]): string[] {
   if (rows.length === 0) return [];
   const line = (cells: readonly string[]) => `| ${cells.join(" | ")} |`;
@@ -61,7 +40,7 @@ export function table(head: readonly string[], rows: readonly (readonly string[]
 }
 
 /** A contender's cells, by column title. */
-function cellsOf(result: ScenarioResult, name: Entrant): Record<string, string> {
+function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, string> {
   const of = (figure: Figure) => figureOf(result, name, figure);
   const rates = (result.rounds[name] ?? []).map(({ perSecond }) => perSecond);
   const rate = numberText(of("perSecond") ?? 0);
@@ -78,6 +57,8 @@ function cellsOf(result: ScenarioResult, name: Entrant): Record<string, string> 
       p99: timeText(of("p99")),
       "p99 vs. Redis": versus("p99"),
       "CPU/request": cpuText,
+      "Reads under a lease": percentText(of("localShare")),
+
       ...relay,
     };
   }
@@ -86,7 +67,7 @@ function cellsOf(result: ScenarioResult, name: Entrant): Record<string, string> 
     Range: `${numberText(Math.min(...rates))}–${numberText(Math.max(...rates))}`,
     "vs. Redis": versus("perSecond"),
     p50: timeText(of("p50")),
-    "Read p99": timeText(of("readP99")),
+    p99: timeText(of("p99")),
     "Write p99": timeText(of("writeP99")),
     "CPU/operation": cpuText,
     "Busiest thread": threadText,
@@ -98,9 +79,9 @@ function cellsOf(result: ScenarioResult, name: Entrant): Record<string, string> 
 /** All figures of scenarios that have the same kind of load. */
 function detailTable(results: readonly ScenarioResult[]): string[] {
   const rows = results.flatMap((result) =>
-    entrantsOf(result).map(([name, label], at) => ({
+    contendersOf(result).map((name, at) => ({
       Workload: at === 0 ? scenarioOf(result).title : "",
-      Store: label,
+      Store: CONTENDERS[name],
       ...cellsOf(result, name),
     })),
   );
@@ -110,50 +91,37 @@ function detailTable(results: readonly ScenarioResult[]): string[] {
 /** Throughput relative to Redis, with one row per scenario. */
 function summaryTable(results: readonly ScenarioResult[]): string[] {
   const entrants = results.flatMap((result) => scenarioOf(result).contenders);
-  const others = CONTENDER_NAMES.filter((name) => name !== "redis" && entrants.includes(name));
+  const others = CONTENDER_NAMES.filter(
+    (name) => !name.endsWith("redis") && entrants.includes(name),
+  );
   const rows = results.flatMap((result) => {
-    const redis = figureOf(result, "redis", "perSecond");
+    const redis =
+      figureOf(result, "redis", "perSecond") ?? figureOf(result, "one-redis", "perSecond");
     const ratios = others.map((name) => timesText(ratioToRedis(result, name, "perSecond")));
     return redis === null ? [] : [[scenarioOf(result).title, `${numberText(redis)}/s`, ...ratios]];
   });
   return table(["Workload", "Redis", ...others.map((name) => CONTENDERS[name])], rows);
 }
 
-function verdictCells({ scenario, target, value, isMet }: Verdict): string[] {
-  const { contender, metric, bound } = target;
-  const isTime = metric === "readP99";
-  const base = target.isToBaseline ? scenario.baseline?.label : "Redis";
-  const limit = `${metric === "throughputRatio" ? "≥" : "≤"} ${bound}${isTime ? " ms" : `× ${base}`}`;
-  return [
-    scenario.title,
-    `${CONTENDERS[contender]}: ${METRICS[metric]} ${limit}`,
-    isTime ? timeText(value) : timesText(value),
-    value === null ? "not measured" : isMet ? "met" : "**missed**",
-  ];
-}
-
 /** The headline sections of the report. */
 export function headlineMarkdown(results: readonly ScenarioResult[]): string[] {
-  const verdicts = evaluateTargets(results).map(verdictCells);
-  const lines = verdicts.length === 0 ? [] : ["", "### Targets"];
-  lines.push(...table(["Workload", "Target", "Measured", "Result"], verdicts));
-  for (const delayMs of new Set(results.map((result) => result.delayMs))) {
+  return [...new Set(results.map((result) => result.delayMs))].flatMap((delayMs) => {
     const inGroups = (...groups: string[]) =>
       results.filter((it) => it.delayMs === delayMs && groups.includes(scenarioOf(it).group));
-    lines.push("", `### ${networkText(delayMs)}`, ...summaryTable(inGroups("main")));
-    lines.push(...detailTable(inGroups("main", "further")), ...detailTable(inGroups("open-loop")));
-  }
-  return lines;
+    return [
+      ...["", `### ${networkText(delayMs)}`],
+      ...["main", "parts", "further"].flatMap((group) => summaryTable(inGroups(group))),
+      ...detailTable(inGroups("main", "parts", "further")),
+      ...detailTable(inGroups("open-loop")),
+    ];
+  });
 }
 
 /** A finished scenario, for the console. */
 export function resultLines(result: ScenarioResult): string[] {
-  const rows = entrantsOf(result).map(([name]) => {
+  const rows = contendersOf(result).map((name) => {
     const cells = Object.entries(cellsOf(result, name)).filter(([, text]) => text !== "–");
     return `  ${name.padEnd(13)} ${cells.map((cell) => cell.join(" ")).join(" | ")}`;
   });
-  const verdicts = evaluateTargets([result])
-    .filter(({ value }) => value !== null)
-    .map((verdict) => `  ${"target".padEnd(13)} ${verdictCells(verdict).slice(1).join(" | ")}`);
-  return [`${scenarioOf(result).title} (${networkText(result.delayMs)})`, ...rows, ...verdicts];
+  return [`${scenarioOf(result).title} (${networkText(result.delayMs)})`, ...rows];
 }

@@ -1,62 +1,12 @@
-/** The quota command as a model: alone, with a schema, with indexed fields or tags, and with reads that list a page. */
-
+/** The quota command as a model with two indexes, and as a Redis script with two sorted sets. */
 import { defineModel, type RaftKVFunctions } from "raft-kv";
-import { z } from "zod";
 import { type Quota, type Quotas, type Use, useOf } from "./quotas.ts";
-import type { ModelKind } from "./scenarios.ts";
 
 const OWNERS = 1000;
-const TAGS = 5;
-const PAGE_ENTRIES = 50;
 
-/** Does what `quotaModule` does. */
-const QuotaModel = defineModel({
-  initial: (_key: string) => ({ used: 0, note: "" }),
-  commands: {
-    use(quota, [limit, note]: Use) {
-      if (quota.used >= limit) return 0;
-      quota.note = note;
-      return ++quota.used;
-    },
-  },
-  queries: { get: (quota) => quota },
-});
-
-const TEN_FIELDS = z.object({
-  used: z.int().nonnegative(),
-  note: z.string(),
-  key: z.string().min(1),
-  plan: z.enum(["free", "team", "enterprise"]),
-  region: z.string(),
-  seats: z.int().positive(),
-  price: z.number(),
-  isActive: z.boolean(),
-  renewsAt: z.number().nullable(),
-  tags: z.array(z.string()),
-});
-
-/** The quota in a value of ten fields. */
-function wideQuota(schema: typeof TEN_FIELDS | undefined) {
-  return defineModel({
-    schema: schema as typeof TEN_FIELDS,
-    initial: (key: string) => ({
-      ...{ used: 0, note: "", key, plan: "team", region: "eu-west", seats: 5, price: 9.5 },
-      ...{ isActive: true, renewsAt: null, tags: ["annual", "invoiced"] },
-    }),
-    commands: {
-      use(quota, [limit, note]: Use) {
-        if (quota.used >= limit) return 0;
-        quota.note = note;
-        return ++quota.used;
-      },
-    },
-    queries: { get: (quota) => quota },
-  });
-}
-
-/** Each command also gives the quota another owner. `serial` sorts in another order than the keys. */
+/** Each command also gives the quota another owner. */
 const OwnedQuota = defineModel({
-  initial: (key: string) => ({ used: 0, note: "", owner: "", serial: serialOf(key) }),
+  initial: (_key: string) => ({ used: 0, note: "", owner: "" }),
   commands: {
     use(quota, [limit, note, owner]: readonly [...Use, owner: string]) {
       if (quota.used >= limit) return 0;
@@ -66,31 +16,8 @@ const OwnedQuota = defineModel({
     },
   },
   queries: { get: (quota) => quota },
+  indexes: { owner: ["owner"], used: ["used"] },
 });
-
-/** Keeps its last owners as tags, so that a command changes one entry in an index on either field. */
-const TaggedQuota = defineModel({
-  initial: (_key: string) => ({
-    ...{ used: 0, note: "", owner: "" },
-    tags: Array.from({ length: TAGS }, (_, at) => `tag-${at}`),
-  }),
-  commands: {
-    use(quota, [limit, note, owner]: readonly [...Use, owner: string]) {
-      if (quota.used >= limit) return 0;
-      quota.note = note;
-      quota.owner = quota.tags[quota.used % TAGS] = owner;
-      return ++quota.used;
-    },
-  },
-  queries: { get: (quota) => quota },
-});
-
-const KEYSPACE_OPTIONS = {
-  unindexed: {},
-  indexed: { indexes: { owner: ["owner"], used: ["used"] } },
-  "key-pages": { ordered: true },
-  "index-pages": { indexes: { serial: ["serial"] } },
-} as const;
 
 /**
  * Keeps the same two indexes as sorted sets: one in lexicographic order, and one by score. The value
@@ -116,53 +43,10 @@ export function parseOwnedQuota(text: string): Quota {
   return { used: Number(used), note };
 }
 
-function serialOf(key: string): string {
-  return [...key].reverse().join("");
-}
-
-/** Opens a model's keyspace. With pages, reading a key lists the page that starts with it. */
-export async function openModel(
-  kv: RaftKVFunctions,
-  name: string,
-  kind: ModelKind,
-): Promise<Quotas> {
-  if (kind === "quota") {
-    const quotas = await kv.openKeyspace(name, QuotaModel);
-    return {
-      use: (key, note) => quotas.at(key).use(useOf(note)),
-      read: (key) => quotas.at(key).get(),
-    };
-  }
-  if (kind === "checked" || kind === "unchecked") {
-    const quotas = await kv.openKeyspace(
-      name,
-      wideQuota(kind === "checked" ? TEN_FIELDS : undefined),
-    );
-    return {
-      use: (key, note) => quotas.at(key).use(useOf(note)),
-      read: (key) => quotas.at(key).get(),
-    };
-  }
-  if (kind === "tagged" || kind === "owned") {
-    const indexes = { owner: [kind === "tagged" ? { each: "tags" } : "owner"] };
-    const quotas = await kv.openKeyspace(name, TaggedQuota, { indexes });
-    return {
-      use: (key, note) => quotas.at(key).use(ownedUseOf(note)),
-      read: (key) => quotas.at(key).get(),
-    };
-  }
-  const quotas = await kv.openKeyspace(name, OwnedQuota, KEYSPACE_OPTIONS[kind]);
-  const use = (key: string, note: string) => quotas.at(key).use(ownedUseOf(note));
-  if (kind === "unindexed" || kind === "indexed")
-    return { use, read: (key) => quotas.at(key).get() };
-  const bySerial = quotas.index("serial");
-  const read = async (key: string) => {
-    const { entries, cursor } = await (kind === "key-pages"
-      ? quotas.list({ start: key, limit: PAGE_ENTRIES, query: "get" })
-      : bySerial.list({ start: [serialOf(key)], limit: PAGE_ENTRIES, query: "get" }));
-    if (entries.length < PAGE_ENTRIES && cursor !== undefined)
-      throw new Error(`the page at ${key} has only ${entries.length} entries`);
-    return entries[0]?.value;
+export async function openIndexedQuotas(kv: RaftKVFunctions, name: string): Promise<Quotas> {
+  const quotas = await kv.openKeyspace(name, OwnedQuota);
+  return {
+    use: (key, note) => quotas.at(key).use(ownedUseOf(note)),
+    read: (key) => quotas.at(key).get(),
   };
-  return { use, read };
 }

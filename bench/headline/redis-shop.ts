@@ -1,11 +1,13 @@
-/** The checkout on Redis: one script, with stock in a hash and jobs in a stream. */
+/** The checkout on Redis: one script, with a counter for each article's stock and jobs in a stream. */
 import {
   type Command,
+  connectRedis,
   type RedisClient,
   runPipeline,
   WAIT_FOR_REPLICA,
 } from "../contenders/redis.ts";
 import { OPENING_STOCK, type QueueName, type Shop } from "./checkouts.ts";
+import type { Redis } from "./parts/part.ts";
 
 /** As long as raft-kv remembers the ID of a transaction. */
 const ID_TTL_SECONDS = 24 * 60 * 60;
@@ -16,13 +18,13 @@ const GROUP = "workers";
 /** The keys are the ID's result, the stock, the order and the queue. */
 const CHECKOUT_SCRIPT = `local first = redis.call("GET", KEYS[1])
 if first then return tonumber(first) end
-local left = redis.call("HINCRBY", KEYS[2], ARGV[1], -1)
+local left = redis.call("DECR", KEYS[2])
 if left < 0 then
-  redis.call("HINCRBY", KEYS[2], ARGV[1], 1)
+  redis.call("INCR", KEYS[2])
   return redis.error_reply("sold out")
 end
-redis.call("SET", KEYS[3], ARGV[3])
-redis.call("XADD", KEYS[4], "*", "order", ARGV[2])
+redis.call("SET", KEYS[3], ARGV[2])
+redis.call("XADD", KEYS[4], "*", "order", ARGV[1])
 redis.call("SET", KEYS[1], left, "EX", ${ID_TTL_SECONDS})
 return left`;
 
@@ -45,25 +47,21 @@ async function consume(
   }
 }
 
-export async function redisShop(
-  reader: RedisClient,
-  write: (command: Command) => Promise<unknown>,
-  connect: () => Promise<RedisClient>,
-): Promise<Shop> {
-  const script = String(await reader.script("LOAD", CHECKOUT_SCRIPT));
+export async function redisShop({ reader, write, load, address, packages }: Redis): Promise<Shop> {
+  const script = await load(CHECKOUT_SCRIPT);
   const readNumber = async (...command: Command) =>
     Number((await runPipeline(reader, [command]))[0]);
   return {
-    restock: (article) => write(["hset", "stock", article, OPENING_STOCK]),
+    restock: (article) => write(["set", `stock:${article}`, OPENING_STOCK]),
     checkout({ id, article, text, queue }) {
-      const keys = [`id:${id}`, "stock", `order:${id}`, queue];
-      return write(["evalsha", script, 4, ...keys, article, id, text]) as Promise<number>;
+      const keys = [`id:${id}`, `stock:${article}`, `order:${id}`, queue];
+      return write(["evalsha", script, 4, ...keys, id, text]) as Promise<number>;
     },
-    stockOf: (article) => readNumber("hget", "stock", article),
+    stockOf: (article) => readNumber("get", `stock:${article}`),
     textOf: (orderId) => reader.get(`order:${orderId}`),
     jobsIn: (queue) => readNumber("xlen", queue),
     async work(queue, handler) {
-      const client = await connect();
+      const client = await connectRedis(packages, address.port, address);
       await runPipeline(client, [["xgroup", "CREATE", queue, GROUP, 0, "MKSTREAM"]]).catch(
         (error) => {
           if (!String(error).includes("BUSYGROUP")) throw error;

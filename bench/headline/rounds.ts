@@ -6,24 +6,19 @@ import { keyAt, newValue } from "./data.ts";
 import { relayCpu } from "./delay.ts";
 import type { Application, Deployment } from "./deployment.ts";
 import { merge, quantileOf } from "./histogram.ts";
-import { requestSender } from "./http-service.ts";
-import { runArrivals } from "./open-loop.ts";
+
 import type { Timing } from "./plan.ts";
 import type { Round } from "./results.ts";
 import {
-  type CheckoutLoad,
   type ContenderName,
   type DataSet,
-  type Entrant,
   type Scenario,
   SMALL_DATA,
   type StoreLoad,
 } from "./scenarios.ts";
 import { busiestThread, threadTimes } from "./threads.ts";
 
-const HTTP_WARM_UP_CALLERS = 64;
-/** HTTP rounds are longer, to have enough requests for a p99. */
-const HTTP_ROUND_FACTOR = 2;
+const WARM_UP_CALLERS = 32;
 
 /** These lose their read leases, and with them their caches, while they wait for their turn. */
 const FILLS_A_CACHE: readonly ContenderName[] = ["local-clients", "shared"];
@@ -44,43 +39,35 @@ function storeLoad({ applications }: Deployment, load: StoreLoad): Load {
   };
 }
 
-async function httpLoad({ applications }: Deployment, timing: Timing): Promise<Load> {
-  const ports = applications.map((it, at) => it.call("serve", { createsSessions: at === 0 }));
-  const send = requestSender(await Promise.all(ports));
-  // The measured rate is too low to get the request path optimized.
-  const { to } = windowAfter(0, timing.jitSeconds);
-  const caller = async () => {
-    while (sharedNow() < to) await send();
-  };
-  await Promise.all(Array.from({ length: HTTP_WARM_UP_CALLERS }, caller));
-  return async (window) => [await runArrivals(send, timing.requestsPerSecond, window)];
-}
-
-async function checkoutLoad(
-  deployment: Deployment,
-  load: CheckoutLoad,
-  timing: Timing,
-): Promise<Load> {
-  const run: Load = (window) =>
-    Promise.all(deployment.applications.map((it) => it.call("checkout", { load, window })));
-  // The warm-up after startup ran no transactions.
-  await run(windowAfter(timing.jitSeconds, 0));
-  await auditShop(deployment);
-  return run;
-}
-
-async function prepareLoad(
+/** The load of a scenario. `callers` replaces its own number of callers or its arrival rate. */
+function loadOf(
   deployment: Deployment,
   { load }: Scenario,
   timing: Timing,
-): Promise<Load> {
-  if (load.kind === "http") return httpLoad(deployment, timing);
-  if (load.kind === "store") return storeLoad(deployment, load);
-  if (load.kind === "checkout") return checkoutLoad(deployment, load, timing);
-  const { applications } = deployment;
-  const perSecond = load.perSecond / applications.length;
-  return (window) =>
-    Promise.all(applications.map((it) => it.call("arrive", { perSecond, window })));
+  callers?: number,
+): Load {
+  const inEach =
+    (run: (application: Application, window: Window) => Promise<Sample>): Load =>
+    (window) =>
+      Promise.all(deployment.applications.map((it) => run(it, window)));
+  if (load.kind === "store") {
+    return storeLoad(
+      deployment,
+      callers ? { ...load, callers: [callers, callers, callers] } : load,
+    );
+  }
+  const count = callers ?? load.callers;
+  if (count === undefined) {
+    const perSecond = timing.requestsPerSecond / deployment.applications.length;
+    return inEach((it, window) => it.call("arrive", { perSecond, window }));
+  }
+  if (load.kind === "checkout") {
+    return inEach((it, window) =>
+      it.call("checkout", { load: { ...load, callers: count }, window }),
+    );
+  }
+  const call = load.kind === "part" ? "operate" : "request";
+  return inEach((it, window) => it.call(call, { callers: count, window }));
 }
 
 export function windowAfter(warmUpSeconds: number, seconds: number): Window {
@@ -103,9 +90,9 @@ export async function warmUp(
 }
 
 /** Brings caches to their steady state, which a single caller would take several seconds to reach. */
-async function refill(deployment: Deployment, load: StoreLoad, timing: Timing): Promise<void> {
+async function refill(deployment: Deployment, scenario: Scenario, timing: Timing): Promise<void> {
   if (!FILLS_A_CACHE.includes(deployment.name)) return;
-  const busy = storeLoad(deployment, { ...load, callers: [32, 32, 32] });
+  const busy = loadOf(deployment, scenario, timing, WARM_UP_CALLERS);
   await busy(windowAfter(2 * timing.warmUpSeconds, 0));
 }
 
@@ -150,8 +137,7 @@ async function measureRound(deployment: Deployment, load: Load, timing: Timing):
     perSecond,
     p50: quantileOf(all, 0.5),
     p99: quantileOf(all, 0.99),
-    readP99: quantileOf(reads, 0.99),
-    writeP99: quantileOf(writes, 0.99),
+    writeP99: quantileOf(reads, 0.99) === null ? null : quantileOf(writes, 0.99),
     cpuMicroseconds: perOperation(cores),
     threadMicroseconds: perOperation((busiest?.microseconds ?? 0) / threads.microseconds),
     thread: busiest?.name ?? null,
@@ -175,24 +161,31 @@ export async function checkFreshness(
   }
 }
 
-/** Throws if any command so far was lost or repeated on an audited key. */
-async function audit({ applications }: Deployment, data: DataSet): Promise<void> {
-  const all = await Promise.all(applications.map((it) => it.call("receipts", data)));
-  await applications[0]?.call("audit", all);
-}
-
-/** Waits for the workers, and throws if any part of a checkout was lost or repeated. */
-async function auditShop({ applications }: Deployment): Promise<void> {
-  await waitForJobs("the number of jobs that ran", async () => {
-    const owed = await Promise.all(applications.map((it) => it.call("jobsOwed", null)));
+/** Waits until the workers have run every job. */
+function drain({ applications }: Deployment, data: DataSet): Promise<void> {
+  return waitForJobs("the number of jobs that ran", async () => {
+    const owed = await Promise.all(applications.map((it) => it.call("jobsOwed", data)));
     // A job may run more than once.
     return Math.max(
       0,
       owed.reduce((sum, jobs) => sum + jobs),
     );
   });
-  const ledgers = await Promise.all(applications.map((it) => it.call("checkoutLedger", null)));
-  await applications[0]?.call("auditCheckouts", ledgers);
+}
+
+/** Throws if a job, a part of a checkout or a command was lost or repeated, or a read is stale. */
+async function audit(deployment: Deployment, data: DataSet): Promise<void> {
+  const { applications } = deployment;
+  if (data.isShop || data.part) await drain(deployment, data);
+  else await checkFreshness(applications, data);
+  if (data.isShop) {
+    const ledgers = await Promise.all(applications.map((it) => it.call("checkoutLedger", null)));
+    await applications[0]?.call("auditCheckouts", ledgers);
+  }
+  if (data.hasQuotas) {
+    const all = await Promise.all(applications.map((it) => it.call("receipts", data)));
+    await applications[0]?.call("audit", all);
+  }
 }
 
 export interface Observer {
@@ -210,49 +203,36 @@ export async function measureScenario(
   timing: Timing,
   { onPrepare, onRound, onFailure }: Observer,
 ): Promise<Record<string, Round[]>> {
-  const { load, baseline } = scenario;
-  const seconds = timing.seconds * (load.kind === "http" ? HTTP_ROUND_FACTOR : 1);
-  const entries = new Map<
-    Entrant,
-    { deployment: Deployment; data: DataSet; run: Load; rounds: Round[] }
-  >();
-  const fail = (deployment: Deployment, error: unknown) => {
-    for (const [name, entry] of entries) if (entry.deployment === deployment) entries.delete(name);
-    return onFailure(deployment, error);
-  };
+  const data = capped(scenario.data, timing.keysMax);
+  const results = new Map<Deployment, Round[]>(deployments.map((it) => [it, []]));
+  const attempt = (deployment: Deployment, step: () => Promise<void>) =>
+    step().catch((error: unknown) => {
+      results.delete(deployment);
+      return onFailure(deployment, error);
+    });
   for (const deployment of deployments) {
-    const sets: [Entrant, DataSet][] = [[deployment.name, scenario.data]];
-    if (baseline && deployment.name === "members") sets.push(["baseline", baseline.data]);
-    try {
-      onPrepare(deployment);
-      for (const [name, whole] of sets) {
-        const data = capped(whole, timing.keysMax);
-        await deployment.use(data);
-        const run = await prepareLoad(deployment, scenario, timing);
-        entries.set(name, { deployment, data, run, rounds: [] });
-      }
-    } catch (error) {
-      await fail(deployment, error);
-    }
+    onPrepare(deployment);
+    await attempt(deployment, async () => {
+      await deployment.use(data);
+      // The warm-up after startup ran only the store's code.
+      if (scenario.load.kind === "store") return;
+      const callers = scenario.load.kind === "part" ? undefined : WARM_UP_CALLERS;
+      await loadOf(deployment, scenario, timing, callers)(windowAfter(timing.jitSeconds, 0));
+      await audit(deployment, data);
+    });
   }
-  for (let round = 0; round < timing.rounds && entries.size > 0; round++) {
+  for (let round = 0; round < timing.rounds && results.size > 0; round++) {
     onRound(round);
     // The order rotates, so that no contender is always first.
-    const order = [...entries];
+    const order = [...results];
     order.push(...order.splice(0, round % order.length));
-    for (const [name, { deployment, data, run, rounds }] of order) {
-      if (!entries.has(name)) continue;
-      try {
-        await deployment.use(data);
-        if (load.kind === "store") await refill(deployment, load, timing);
-        rounds.push(await measureRound(deployment, run, { ...timing, seconds }));
-        if (data.isShop) await auditShop(deployment);
-        else await checkFreshness(deployment.applications, data);
-        if (data.hasQuotas) await audit(deployment, data);
-      } catch (error) {
-        await fail(deployment, error);
-      }
+    for (const [deployment, rounds] of order) {
+      await attempt(deployment, async () => {
+        await refill(deployment, scenario, timing);
+        rounds.push(await measureRound(deployment, loadOf(deployment, scenario, timing), timing));
+        await audit(deployment, data);
+      });
     }
   }
-  return Object.fromEntries([...entries].map(([name, { rounds }]) => [name, rounds]));
+  return Object.fromEntries([...results].map(([{ name }, rounds]) => [name, rounds]));
 }

@@ -11,7 +11,7 @@ import type { ContenderName } from "./scenarios.ts";
 import type { Variant, VariantEvent } from "./variant.ts";
 
 /** The warm-up allows a follower half a second of reads to obtain its read leases. */
-const COMMON = { warmUpSeconds: 0.75, requestsPerSecond: 500 };
+const COMMON = { warmUpSeconds: 0.75, requestsPerSecond: 2000 };
 
 export const TIMINGS: Readonly<Record<Extent["name"], Timing>> = {
   full: { ...COMMON, rounds: 5, delayedRounds: 3, seconds: 0.75, jitSeconds: 3 },
@@ -43,7 +43,9 @@ export function variantsOf(plan: Plan, { directory, peers }: Omit<Context, "log"
   };
   return plan.delays.flatMap((delayMs) => {
     const isRepeat = delayMs > 0 && plan.delays.includes(0);
-    const chosen = plan.scenarios.filter(({ group }) => !isRepeat || group !== "further");
+    const chosen = plan.scenarios.filter(
+      ({ group }) => !isRepeat || group === "main" || group === "open-loop",
+    );
     const timing =
       delayMs > 0 ? { ...plan.timing, rounds: plan.timing.delayedRounds } : plan.timing;
     const contenders = plan.contenders.filter(

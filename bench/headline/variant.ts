@@ -53,7 +53,7 @@ async function describeConditions(): Promise<string> {
   const roundTrip = (await measureRoundTrip(network)).toFixed(2);
   return (
     `${networkText(delayMs)}: measured round trip ${roundTrip} ms; medians of ${rounds} rounds ` +
-    `of ${seconds} s (twice that for HTTP), each after ${warmUpSeconds} s of warm-up` +
+    `of ${seconds} s , each after ${warmUpSeconds} s of warm-up` +
     (keysMax === undefined ? "" : `; **data sets are cut to ${keysMax} keys**`)
   );
 }

@@ -6,7 +6,7 @@ import { isInsecure } from "../contenders/peers.ts";
 import { headlineMarkdown } from "../headline/markdown.ts";
 import { headlinePlot } from "../headline/plot.ts";
 import type { HeadlineResults } from "../headline/results.ts";
-import { shardsPlot } from "../headline/shards-plot.ts";
+
 import type { Context, Result } from "../suite.ts";
 import { markdown } from "./markdown.ts";
 import { plot } from "./plot.ts";
@@ -40,13 +40,10 @@ export function writeReport(
   const names = plotted.map(({ workload }) => workload);
   const lines = ["# Benchmark report", "", ...head.map((line) => `- ${line}`)];
   if (headline.results.length > 0) lines.push("", "## Three processes");
-  for (const [file, description, picture] of [
-    ["headline.svg", "Throughput of three processes", headlinePlot(headline.results)],
-    ["shards.svg", "Writes by number of shards", shardsPlot(headline.results)],
-  ] as const) {
-    if (picture === null) continue;
-    writeFileSync(join(folder, file), picture);
-    lines.push("", `![${description}](${file})`);
+  const picture = headlinePlot(headline.results);
+  if (picture !== null) {
+    writeFileSync(join(folder, "headline.svg"), picture);
+    lines.push("", "![Throughput of three processes](headline.svg)");
   }
   lines.push(...headlineMarkdown(headline.results));
   if (results.length > 0) {
