@@ -5,6 +5,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeAll, beforeEach, expect, test } from "vitest";
+import { PARTS } from "../../../bench/headline/parts/all.ts";
 import type { HeadlineResults } from "../../../bench/headline/results.ts";
 import { bundleBench } from "../../../scripts/bench.mjs";
 
@@ -45,25 +46,26 @@ function isRunning(pid: string): boolean {
   }
 }
 
-test("members and clients complete store and HTTP workloads", async () => {
-  const run = start("--only read95,blocked,http,large-writex32 --seconds 1");
+test("members and clients complete store workloads and whole requests", async () => {
+  const run = start("--only request,request-rate,read95,blocked,large-writex32 --seconds 1");
   expect(await run.code, run.output).toBe(0);
   const { results } = report();
   expect(results.map(({ scenario }) => scenario)).toEqual([
+    "request",
+    "request-rate",
     "read95",
     "blocked",
-    "http",
     "large-writex32",
   ]);
   for (const { scenario, rounds } of results) {
-    const local = scenario === "read95" ? ["local-clients"] : [];
+    const local = /^(read|request)/.test(scenario) ? ["local-clients"] : [];
     expect(Object.keys(rounds).sort()).toEqual(["clients", ...local, "members"]);
     for (const [round] of Object.values(rounds)) expect(round?.perSecond).toBeGreaterThan(0);
   }
 });
 
-test("members complete own commands, several stores and a fixed rate without TLS", async () => {
-  const names = ["writex256", "rate2k", "command", "stores8", "commands8", "large-command"];
+test("members complete own commands and several stores without TLS", async () => {
+  const names = ["command", "indexed", "commands8", "stores8"];
   const run = start(`--only ${names} --contenders members --seconds 1 --insecure`);
   expect(await run.code, run.output).toBe(0);
   const finished = report().results.filter(({ rounds }) => rounds.members![0]!.perSecond > 0);
@@ -71,15 +73,16 @@ test("members complete own commands, several stores and a fixed rate without TLS
   expect(readFileSync(join(folder, "report.md"), "utf8")).toContain("raft-kv without TLS");
 });
 
-test("members complete the workloads of models and indexes, with their baselines", async () => {
-  const run = start("--only model,indexed,tagged,index-page --contenders members --seconds 1");
+test("members and clients complete the workload of every part", async () => {
+  const names = Object.keys(PARTS);
+  const run = start(`--only ${names} --seconds 1`);
   expect(await run.code, run.output).toBe(0);
-  const rates = report().results.flatMap(({ rounds }) => [rounds.members, rounds.baseline]);
-  expect(rates.map((it) => it![0]!.perSecond > 0)).toEqual(Array(8).fill(true));
+  const rates = report().results.flatMap(({ rounds }) => [rounds.members, rounds.clients]);
+  expect(rates.map((it) => it![0]!.perSecond > 0)).toEqual(Array(2 * names.length).fill(true));
 });
 
-test("members and clients complete checkouts, with and without workers", async () => {
-  const run = start("--only checkout-workers,callbackx32 --seconds 3");
+test("members and clients complete checkouts", async () => {
+  const run = start("--only checkout,callbackx32 --seconds 3");
   expect(await run.code, run.output).toBe(0);
   const rates = report().results.flatMap(({ rounds }) => [rounds.members, rounds.clients]);
   expect(rates.map((it) => it![0]!.perSecond > 0)).toEqual(Array(4).fill(true));

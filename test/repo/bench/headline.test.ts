@@ -13,6 +13,7 @@ import { drawKeys, keyAt, keySource, newValue } from "../../../bench/headline/da
 import { createHistogram, merge, quantileOf, record } from "../../../bench/headline/histogram.ts";
 import { headlineMarkdown } from "../../../bench/headline/markdown.ts";
 import { runArrivals } from "../../../bench/headline/open-loop.ts";
+import { PartCallers } from "../../../bench/headline/parts/callers.ts";
 import { headlinePlot } from "../../../bench/headline/plot.ts";
 import {
   checkReceipts,
@@ -21,15 +22,12 @@ import {
   quotaStore,
   type Receipts,
 } from "../../../bench/headline/quotas.ts";
-import {
-  evaluateTargets,
-  type Round,
-  type ScenarioResult,
-} from "../../../bench/headline/results.ts";
+import { type Site, serveRequest } from "../../../bench/headline/requests.ts";
+import type { Round, ScenarioResult } from "../../../bench/headline/results.ts";
 import { checkFreshness } from "../../../bench/headline/rounds.ts";
 import { variantsOf } from "../../../bench/headline/run.ts";
 import { SCENARIOS, SMALL_DATA } from "../../../bench/headline/scenarios.ts";
-import { shardsPlot } from "../../../bench/headline/shards-plot.ts";
+
 import { busiestThread, threadTimes } from "../../../bench/headline/threads.ts";
 import { parseOptions } from "../../../bench/options.ts";
 import { WORKLOADS } from "../../../bench/registry.ts";
@@ -137,9 +135,9 @@ test.each([
 ])("the audit catches a checkout without its %s (workers: %s)", async (part, hasWorkers, text) => {
   const audit = async (shop: Shop) => {
     const customers = new Customers(shop);
-    const load = { kind: "checkout", form: "atomic", callers: 2, hasWorkers } as const;
-    // A stall can use up a window.
-    while (!(await customers.run(load, () => KEY_NAMES[0]!, windowOf(0, 20))).operations);
+    if (hasWorkers) await customers.work();
+    for (const _ of [1, 2])
+      await customers.buy(KEY_NAMES[0]!, "atomic", hasWorkers ? "receipts" : "backlog");
     await auditCheckouts(shop, [customers.takeLedger()], 0);
   };
   await audit(shopWithout("nothing"));
@@ -155,6 +153,34 @@ test.each([
   await expect(runCallers(store, keySource(SMALL_DATA), 1, 1, windowOf(0, 60_000))).rejects.toThrow(
     "not written to it",
   );
+});
+
+test("a part's jobs count only once they have run", async () => {
+  let [added, runJob] = [0, () => {}];
+  const callers = new PartCallers({
+    work: (onJob) => {
+      runJob = onJob;
+    },
+    operate: () => sleep(1, added++),
+  });
+  const { jobs } = await callers.run(() => "key", 2, windowOf(0, 200));
+  expect([jobs, callers.jobsOwed()]).toEqual([0, added]);
+  runJob();
+  expect(callers.jobsOwed()).toBe(added - 1);
+});
+
+test.each([
+  ["another user's profile", "grace", "lamp"],
+  ["another article", "ada", "desk"],
+])("a request fails if it reads %s", async (_, user, article) => {
+  const customers = new Customers(shopWithout("nothing"));
+  const site = {
+    sessions: { get: async (id: string) => ({ user: id }) },
+    limiter: { operate: async () => {} },
+    pageOf: async () => [{ user: "ada", isMember: true }, { article: "lamp", cents: 1999 }, 1],
+  } as unknown as Site;
+  await serveRequest(site, customers, "ada", "lamp");
+  await expect(serveRequest(site, customers, user, article)).rejects.toThrow("returned");
 });
 
 test("a call that outlasts the round counts for latency, but not for throughput", async () => {
@@ -194,7 +220,7 @@ test("the open loop fails with its first failed request", async () => {
 });
 
 function rounds(...figures: Partial<Round>[]): Round[] {
-  const latencies = { p50: 1, p99: 2, readP99: 2, writeP99: null };
+  const latencies = { p50: 1, p99: 2, writeP99: null };
   const rest = { cpuMicroseconds: 30, relayCores: 0.1, localShare: null };
   const busiest = { threadMicroseconds: 12, thread: "node" };
   return figures.map((it) => ({ perSecond: 100, ...latencies, ...rest, ...busiest, ...it }));
@@ -205,56 +231,33 @@ const RESULTS: ScenarioResult[] = [
     scenario: "blocked",
     delayMs: 0,
     rounds: {
-      members: rounds({ perSecond: 900, readP99: 0.1 }, { perSecond: 90 }, { perSecond: 1 }),
+      members: rounds({ perSecond: 900 }, { perSecond: 90 }, { perSecond: 1 }),
       redis: rounds({}),
     },
   },
   {
-    scenario: "forwarded",
+    scenario: "read100",
     delayMs: 0,
     rounds: { clients: rounds({ p50: 1.6 }), redis: rounds({}) },
   },
   { scenario: "write", delayMs: 0, rounds: { members: rounds({}) } },
-  { scenario: "http", delayMs: 0, rounds: { members: rounds({ p99: 5 }), redis: rounds({}) } },
+  {
+    scenario: "request-rate",
+    delayMs: 0,
+    rounds: { members: rounds({ p99: 5 }), redis: rounds({}) },
+  },
   { scenario: "blocked", delayMs: 1, rounds: { members: rounds({}), redis: rounds({}) } },
 ];
 
-test("targets use medians, need both contenders, and ignore the delayed variant", () => {
-  expect(evaluateTargets(RESULTS).map(({ value, isMet }) => [value, isMet])).toEqual([
-    [0.9, true],
-    [2, false],
-    [1.6, false],
-    [null, false],
-    [null, false],
-    [1, true],
-    [null, false],
-  ]);
-});
-
 test("shared processes are compared with one Redis", () => {
   const entrants = { shared: rounds({ perSecond: 300 }), "one-redis": rounds({}) };
-  expect(evaluateTargets([{ scenario: "shared", delayMs: 0, rounds: entrants }])).toMatchObject([
-    { value: 3, isMet: true },
-  ]);
+  const text = headlineMarkdown([{ scenario: "shared", delayMs: 0, rounds: entrants }]).join("\n");
+  expect(text).toContain("one copy of the data | 100/s | 3.00× |");
 });
 
-test("a scenario with a baseline is compared with it, and also with Redis", () => {
-  const entrants = {
-    members: rounds({ perSecond: 150 }),
-    baseline: rounds({ perSecond: 200 }),
-    redis: rounds({}),
-  };
-  const text = headlineMarkdown([{ scenario: "indexed", delayMs: 0, rounds: entrants }]).join("\n");
-  expect(text).toContain("throughput ≥ 0.6× unindexed | 0.75× | met |");
-  expect(text).toContain("throughput ≥ 2× Redis | 1.50× | **missed** |");
-  expect(text).toContain("| raft-kv members, unindexed | 200 |");
-});
-
-test("the report states each verdict, and its tables and plot are well formed", () => {
+test("the report gives ratios of medians, and its tables and plot are well formed", () => {
   const text = headlineMarkdown(RESULTS).join("\n");
-  expect(text).toContain("throughput ≥ 0.9× Redis | 0.90× | met |");
-  expect(text).toContain("median latency ≤ 1.5× Redis | 1.60× | **missed** |");
-  expect(text).toContain("throughput ≥ 1.1× Redis | – | not measured |");
+  expect(text).toContain("blocked half the time | 100/s | 0.90× | – |");
   expect(text).toContain("| raft-kv members | 100 | 1 ms | 1.00× | 5 ms | 2.50× | 30 µs |");
   for (const block of text.split("\n\n")) {
     expect(new Set(block.split("\n").map((row) => row.split("|").length)).size).toBe(1);
@@ -263,15 +266,7 @@ test("the report states each verdict, and its tables and plot are well formed", 
   const plot = headlinePlot([{ ...RESULTS[0]!, scenario: "read95" }])!;
   expectWellFormed(plot);
   expect(plot).toContain("90 (0.90×)");
-  expect(headlinePlot(RESULTS.slice(0, 2))).toBeNull();
-});
-
-test("the plot of shard counts has a bar for each fixed count", () => {
-  const plot = shardsPlot([...RESULTS, { ...RESULTS[0]!, scenario: "shards6" }])!;
-  expectWellFormed(plot);
-  expect(plot.match(/\d+ shards?</g)).toEqual(["6 shards<"]);
-  expect(plot).toContain("0.90× (90)");
-  expect(shardsPlot(RESULTS)).toBeNull();
+  expect(headlinePlot(RESULTS.slice(0, 1))).toBeNull();
 });
 
 test("the busiest thread is the one that ran longest", (context) => {
@@ -295,15 +290,15 @@ function selectionOf(...args: string[]) {
 test("the default run is the headline set on both networks, and --all adds the rest", () => {
   const contenders = ["members", "clients", "local-clients", "redis"];
   const repeated = [
+    "request",
+    "requestx32",
+    "request-rate",
     "read100",
     "read95",
     "read95x32",
     "read50x32",
     "writex32",
     "write",
-    "rate2k",
-    "rate20k",
-    "http",
   ];
   const variants = [
     {
@@ -319,8 +314,8 @@ test("the default run is the headline set on both networks, and --all adds the r
 
 test("--only starts only the contenders that its workloads need", () => {
   expect(selectionOf("--only", "sets")).toEqual({ variants: [], others: ["sets"] });
-  expect(selectionOf("--only", "forwarded", "--rounds", "2").variants).toMatchObject([
-    { delayMs: 0, contenders: ["clients", "redis"], timing: { rounds: 2 } },
+  expect(selectionOf("--only", "command", "--rounds", "2").variants).toMatchObject([
+    { delayMs: 0, contenders: ["members", "redis"], timing: { rounds: 2 } },
   ]);
   expect(SCENARIOS.filter(({ name }) => WORKLOADS.some((it) => it.name === name))).toEqual([]);
 });
@@ -328,7 +323,7 @@ test("--only starts only the contenders that its workloads need", () => {
 test.each([
   ["--only read96", "no such workload: read96"],
   ["--contenders valkey", "no such contender: valkey"],
-  ["--only forwarded --contenders members", "forwarded runs only with clients, redis"],
+  ["--only command --contenders clients", "command runs only with members, redis"],
   ["--rounds 0", "expected positive integers"],
   ["--seconds soon", "expected positive numbers"],
   ["--delay 1,", "expected numbers from 0 to 100"],
