@@ -93,6 +93,8 @@ export class RateLimitStore implements Store {
 /**
  * Opens a store for express-rate-limit.
  *
+ * Requests never extend a window, so there is no `resetExpiryOnChange`.
+ *
  * @param name - The name of the keyspace that stores the data.
  * @param options - The key prefix and the node to use.
  * @returns The value for the middleware's `store` option.

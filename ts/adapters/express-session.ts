@@ -17,7 +17,10 @@ import { PendingByKey } from "../parts/pending-by-key.ts";
 
 /** Options of {@link openSessionStore}. */
 export interface SessionStoreOptions extends LocalReadsOptions {
-  /** The TTL in seconds for sessions whose cookie has no `maxAge`. Default: one day. */
+  /**
+   * The TTL in seconds for sessions whose cookie has no `maxAge`. Default: one day. Unlike in
+   * connect-redis, it cannot be a function: set `request.session.cookie.maxAge` instead.
+   */
   readonly ttl?: number | undefined;
   /** If `true`, requests that change nothing do not restart the TTL. Default: `false`. */
   readonly disableTouch?: boolean | undefined;

@@ -35,6 +35,9 @@ const plugin: FastifyPluginAsync<ServiceNodeOptions> = async (server, given) => 
 /**
  * Starts a node with the server, exposes it as `server.raftKv`, and closes it with the server.
  *
+ * To cancel a startup that waits for other nodes, call `server.raftKv.fleet.close()` before
+ * `server.close()`.
+ *
  * @throws `INVALID_OPTION` if an option is invalid, and the errors of `activate`.
  * @example
  * ```ts

@@ -134,6 +134,11 @@ export class KeyvStore extends EventEmitter {
 /**
  * Opens a store for keyv.
  *
+ * Stores can have the same name, also as an unstorage driver, and then share their keys. `clear`
+ * covers every key that starts with the namespace and a colon, so with `useKeyPrefix: false`, also
+ * set `namespace: ""`. keyv 6 runs `setMany`, `deleteMany` and `clear` sequentially, so concurrent
+ * single calls are much faster.
+ *
  * @param name - The name of the keyspace that stores the data.
  * @param options - The node to use and the sharding policy.
  * @returns The value for keyv's `store` option.

@@ -73,6 +73,11 @@ interface StoredEntry extends PageEntry {
 /**
  * Creates a cache handler class shared by all processes. The keyspace is opened on first use.
  *
+ * A prerendered page is served from the build's files until it is regenerated, or one of its tags
+ * is revalidated later than the files' modification time. Without a quorum it is still served,
+ * unless this process has seen that it is outdated. In a production server, a node that was never
+ * activated fails with `NOT_ACTIVE`.
+ *
  * @param name - The name of the keyspace that stores the data.
  * @param options - The node to use and the sharding policy.
  * @returns The default export for the file named in the `cacheHandler` option.

@@ -153,6 +153,9 @@ export interface ErrorDetails {
  * The error type of all raft-kv functions. Branch on `code`, or on `action` if the exact cause does
  * not matter. The message is for people: it states the problem and the remedy.
  *
+ * A module's exception is copied into `cause`, with its own `cause`, `issues` and `errors`.
+ * Properties beyond a total of 16 KiB are left out, and the two lists are shortened.
+ *
  * @example
  * ```ts
  * try {

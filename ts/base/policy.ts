@@ -7,7 +7,7 @@ import { nearestName } from "./suggestions.ts";
 export interface SplitMergePolicyFields {
   /** Set if shards split and merge by measured bytes and CPU time, instead of thresholds. */
   readonly kind?: "automatic" | undefined;
-  /** Splitting stops at this many shards. */
+  /** Splitting stops at this many shards. Lowering it forces no merges. */
   readonly maxShards: number;
   /** Merging stops at this many shards. */
   readonly minShards: number;
@@ -15,7 +15,10 @@ export interface SplitMergePolicyFields {
   readonly maxKeysPerShard?: number | undefined;
   /** A larger shard is split. Sizes are in the units that the module reports. */
   readonly maxSizePerShard?: number | undefined;
-  /** A shard with more load per statistics interval, in the module's units, is split. */
+  /**
+   * A shard with more load per statistics interval, in the module's units, is split. Local reads
+   * count, about a second late. Stale queries that a follower answers do not.
+   */
   readonly maxLoadPerShard?: number | undefined;
   /** The load charged for a query of a missing key. */
   readonly loadPerQueryToMissingKey: number;

@@ -24,7 +24,10 @@ export interface SchedulesPorts extends Pick<RunnerPorts, "delayClose"> {
 /** Bounds the wait for a run in `remove`, which the run itself may have called. */
 const REMOVED_WAIT_MS = 1_000;
 
-/** Interval and cron jobs that run in one process at a time. Created by `openSchedules`. */
+/**
+ * Interval and cron jobs that run in one process at a time. Created by `openSchedules`. After
+ * reactivating a node, call `openSchedules` and `run` again.
+ */
 export class Schedules {
   private readonly ports: SchedulesPorts;
   /** The latest runner of each schedule, until it stops. */
@@ -91,6 +94,9 @@ export class Schedules {
 
   /**
    * Removes a schedule for all processes. The signal of a run in progress is aborted.
+   *
+   * A run can remove its own schedule. If the name is registered again, the new schedule waits
+   * until that run finishes or its lease expires.
    *
    * @param name - The schedule's name.
    * @throws The errors of `Keyspace.command`.

@@ -20,7 +20,11 @@ export interface EveryTiming extends MissedRuns {
   readonly every: number;
 }
 
-/** A cron expression: optional seconds, then minute, hour, day, month and weekday. */
+/**
+ * A cron expression: optional seconds, then minute, hour, day, month and weekday. It uses the
+ * shard's clock. When daylight saving time changes, an expression with `*` in a time field runs
+ * whenever the local clock matches.
+ */
 export interface CronTiming extends MissedRuns {
   readonly cron: string;
   /** An IANA time zone such as "Europe/Berlin". Default: "UTC". */

@@ -178,6 +178,10 @@ export class Watch<K = unknown, Value = unknown> implements AsyncIterable<Change
   /**
    * A resume token for all changes delivered so far. Pass it as `from` to continue, in any process.
    * Empty before the first change, unless this watch was itself resumed.
+   *
+   * It takes about 13 characters per shard, and much more during the scan of `present`. Another
+   * cluster, even one with restored data, refuses it with `HISTORY_GONE`, and so does a keyspace
+   * that was created again.
    */
   get token(): string {
     return this.readAhead.token;

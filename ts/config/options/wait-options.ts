@@ -18,6 +18,8 @@ export interface WaitOptions<Answer = unknown> {
   /**
    * Poll interval in milliseconds while the key is unchanged, or a function of the last result that
    * returns it. Default: 1,000 per 5,000 waits in the process. Capped at 10,000.
+   *
+   * If the function returns a negative number, the wait polls at once.
    */
   readonly interval?: number | ((answer: Answer) => number) | undefined;
   /** `false`: the wait does not keep the process alive. */

@@ -28,7 +28,10 @@ export interface RaftKVClient extends AsyncDisposable {
   close(): Promise<void>;
   /** Makes the open client keep the process alive. This is the default. */
   ref(): void;
-  /** Lets the process exit while the client is open and has no call in flight. */
+  /**
+   * Lets the process exit while the client is open and has no call in flight. At exit, it takes up
+   * to half a second to report its calls.
+   */
   unref(): void;
 }
 

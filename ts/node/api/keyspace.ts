@@ -454,6 +454,8 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * A slow consumer never blocks writers. Its iteration fails with `HISTORY_GONE` if the next
    * change is no longer retained.
    *
+   * If you call the iterator's `next()` yourself, finish with `return()`.
+   *
    * @param options - Keys or prefix, initial values, resume token and abort signal.
    * @returns An async iterable that can be consumed once.
    * @throws `INVALID_OPTION`, `INVALID_KEY` or `NOT_ACTIVE`; `NO_SUCH_KEYSPACE` during iteration.

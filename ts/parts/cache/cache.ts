@@ -36,9 +36,16 @@ export interface CacheOptions extends LocalReadsOptions {
   /**
    * The approximate number of entries above which the least recently used are evicted. Each tag
    * counts as an entry. Default: unlimited.
+   *
+   * Eviction stops at 80% of the limit, and invalidates the entries of an evicted tag. From 10%
+   * over it, `set` and `wrap` wait for eviction after they write. A read counts as a use only if
+   * the cache is at least half full and the reading process also writes to it.
    */
   readonly maxEntries?: number | undefined;
-  /** Like `maxEntries`, for the total bytes of keys and values. A larger entry is rejected. */
+  /**
+   * Like `maxEntries`, for the total bytes of keys and values. A larger entry is rejected. Entries
+   * written before the cache had a limit count as one byte and are evicted first.
+   */
   readonly maxBytes?: number | undefined;
 }
 
@@ -163,6 +170,9 @@ export class Cache {
   /**
    * Returns the cached value, computing it on a miss. One caller in the cluster computes while the
    * others wait. If its process dies or `compute` throws, another caller takes over.
+   *
+   * If the key is set, deleted or invalidated during `compute`, the result is not cached. It only
+   * goes to this process's callers from before the computation began.
    *
    * @param key - A non-empty string.
    * @param compute - Produces the value. If it throws, only this call rejects.

@@ -33,7 +33,11 @@ export class Lock implements AsyncDisposable {
    * modify and have them reject lower tokens: a stalled process may resume after losing the lock.
    */
   readonly token: number;
-  /** Aborted before another process can acquire the lock, unless it was released first. */
+  /**
+   * Aborted before another process can acquire the lock, unless it was released first. Renewals
+   * then continue while the lease is valid, unless the lock came from `acquire` or `tryAcquire` and
+   * this property was read.
+   */
   declare readonly signal: AbortSignal;
   private readonly ports: LockPorts;
   private readonly lost = new AbortController();

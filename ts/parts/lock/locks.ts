@@ -23,6 +23,9 @@ export interface LocksOptions extends PartOptions {
   /**
    * The lease duration in milliseconds. A crashed process blocks its locks for up to this long.
    * Default: 10,000.
+   *
+   * Below twice the latency of a command, `acquire` keeps retrying, and `tryAcquire` fails with
+   * `TIMEOUT` after five attempts. Without a quorum, `acquire` and `release` retry for one lease.
    */
   readonly lease?: number;
 }

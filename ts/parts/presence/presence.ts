@@ -19,7 +19,11 @@ export type { Member, PresenceChange, PresenceChanges, Visit };
 
 /** Options of {@link openPresence}. */
 export interface PresenceOptions extends PartOptions {
-  /** Milliseconds for which members stay present after their process fails. Default: 10,000. */
+  /**
+   * Milliseconds for which members stay present after their process fails. Default: 10,000. A
+   * process writes three heartbeats per lease for every eight members that it has in a room. In a
+   * room of about 500 or more, watchers can learn of a crash up to a third of a lease late.
+   */
   readonly lease?: number;
 }
 

@@ -33,6 +33,8 @@ export interface JobOptions {
   /**
    * How long an attempt may run. After that it fails with `JobTimeoutError`, its signal aborts, and
    * the worker stops waiting for the handler. Default: `null`, no limit.
+   *
+   * A handler that blocks the event loop past this time and then returns still completes its job.
    */
   readonly timeout?: number | null | undefined;
 }

@@ -73,7 +73,10 @@ const KEEP_MS_MIN = 1_000;
 /** By `kv` and keyspace name, so that opening the streams again adds no background work. */
 const maintainers = new WeakMap<object, Map<string, Maintainer>>();
 
-/** Durable, ordered logs that share a keyspace, such as one per tenant. Created by {@link openStreams}. */
+/**
+ * Durable, ordered logs that share a keyspace, such as one per tenant. Created by
+ * {@link openStreams}. The name of a stream or consumer can have 512 characters.
+ */
 export class Streams<Entry = unknown> extends StreamsAdmin {
   private readonly maintainer: Maintainer;
   private readonly appender: Appender;

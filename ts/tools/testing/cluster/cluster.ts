@@ -61,6 +61,9 @@ export class TestCluster<out Node extends TestNode = TestNode> implements AsyncD
    * Immediately advances `context.now` on all nodes. The clock keeps running from the new time.
    * Schedules, delayed jobs and alarms that have become due start at once.
    *
+   * `context.now` ignores a faked `Date` in a test cluster. A frozen `Date` can delay automatic
+   * splits and merges, but not `split` or `merge`.
+   *
    * @param milliseconds - A non-negative whole number.
    * @throws `INVALID_ARGUMENT` for any other value.
    */

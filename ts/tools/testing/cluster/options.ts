@@ -14,6 +14,9 @@ export interface TestClusterOptions<App = unknown, Apps = Record<string, unknown
   /**
    * Options for every node. They override the test defaults, such as short timeouts and no logger.
    * The cluster sets `dataDir`, `listen`, `advertise` and `seeds` itself.
+   *
+   * Environment variables apply, except for directories, addresses and backups.
+   * `RAFT_KV_ADMIN_LISTEN` gives each node an admin server on a free port.
    */
   readonly options?: NodeOptions | undefined;
   /**

@@ -65,6 +65,10 @@ const whereOf = (called: CallKind) => (called === "alarm" ? "command" : called);
  * module. It is synchronous, and instruments `Date`, `Math.random` and similar globals while a
  * callback runs.
  *
+ * The clock advances one second per call. Besides `context`, the check recognizes `Date`,
+ * `Math.random`, `performance.now`, `process.hrtime`, and the global `crypto.randomUUID` and
+ * `crypto.getRandomValues`. Other sources cause false `"impure"` reports.
+ *
  * @param module - The module to check.
  * @param examples - The commands, queries and keys to run it with.
  * @returns A report of the problems found.
