@@ -174,7 +174,11 @@ export class RaftKVError extends Error {
   declare readonly keyspace?: string;
   /** The key on which a command or query failed, or that a schema refused. */
   declare readonly key?: unknown;
-  /** With `key`: the name of the command or query, if the module has named functions. */
+  /**
+   * With `key`: the name of the command or query, if the module has named functions. A caller
+   * without the module gets it in `COMMAND_FAILED`, `QUERY_FAILED` and a schema's refusal, unless
+   * the leader runs 0.5.0. A transaction's `UNIQUE_VIOLATION` has it if one command ran on the key.
+   */
   declare readonly function?: string;
   /** For `INVALID_VALUE`, and `INVALID_ARGUMENT` from a schema: the validator's first issues. */
   declare readonly issues?: readonly SchemaIssue[];

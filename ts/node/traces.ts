@@ -8,7 +8,19 @@ import { tracingChannel } from "node:diagnostics_channel";
 import { type CallOutcome, RaftKVError } from "../base/errors.ts";
 import { redactError } from "../base/redaction.ts";
 
-/** The message published for a call. All five channels receive the same object. */
+/**
+ * The message published for a call. All five channels receive the same object.
+ *
+ * - A transaction is one trace. Only an `atomic` operation on one keyspace names it. A failed
+ *   `check` has the outcome `"not applied"` and no `error`.
+ * - A snapshot is one trace, whose `attempts` counts the runs of its callback. Each read of its
+ *   view has a trace too.
+ * - The store and the parts appear as the calls that they make, so `setMany` has a `command` for
+ *   each key.
+ * - A queue's `add` and `drain`, a channel's `publish`, and `join`, `update` and `leave` of
+ *   presence can share a command with other calls. Each has a trace under its own name too.
+ * - Watches, and calls that open or configure keyspaces, have none.
+ */
 export interface CallTrace {
   /** The method that was called, such as `command`, `query`, `list` or `transaction`. */
   readonly operation: string;

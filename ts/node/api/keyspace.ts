@@ -521,8 +521,13 @@ export class Keyspace<K, Command, Ret, Query, QueryRet, Value = unknown> {
    * Delays the node's `close()` by up to one second so that cleanup, such as releasing a lease, can
    * finish. Commands and queries are accepted during the delay. A crash is not delayed.
    *
-   * @param options - Callbacks that announce the shutdown.
-   * @returns A function to call when the cleanup is done.
+   * @example
+   * ```js
+   * const done = seats.delayClose({ finish: () => seats.command(seat, "free").finally(done) });
+   * ```
+   *
+   * @param options - Callbacks that announce the shutdown. Exceptions become `warning` events.
+   * @returns A function to call when the cleanup is done. Neither callback runs after that.
    * @throws `INVALID_OPTION` if `options` is invalid.
    * @throws `CLOSED` if `close()` is already waiting. Do not start the work in that case.
    */

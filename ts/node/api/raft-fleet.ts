@@ -530,7 +530,8 @@ export class RaftFleetFunctions {
    *
    * @param options - Listen address (default 127.0.0.1:4481) and authentication, which is required
    *   on a non-loopback address. Without it, the URL contains a generated token. The server is
-   *   read-only and shows no data unless `data` is set.
+   *   read-only and shows no data unless `data` is set, which also allows a `dataToken`. It has
+   *   the admin server's access rules, but none of its commands.
    * @returns The server and its URL.
    * @throws `ADDRESS_IN_USE`, `INVALID_OPTION` or `NOT_ACTIVE`.
    */
