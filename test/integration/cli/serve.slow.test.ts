@@ -1,7 +1,9 @@
 /** Startup, readiness, shutdown and errors of `raft-kv serve`. */
+import { join } from "node:path";
+import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
 import { freeAddresses } from "../../../ts/tools/testing/cluster/ports.ts";
-import { scratchDirectory } from "../process/support/programs.ts";
+import { scratchDirectory, startCommand } from "../process/support/programs.ts";
 import { moduleFile, serve, startServer } from "./servers.ts";
 import { raftKv } from "./support.ts";
 
@@ -24,6 +26,35 @@ test("serves a module file's keyspace across a restart, and exits despite its ti
     server.process.kill(signal);
     expect(await server.ended).toMatchObject({ code: 0, signal: null });
   }
+});
+
+test("a client reads a module file's model locally, unless a helper differs", async () => {
+  const index = pathToFileURL(join(import.meta.dirname, "../../../dist/index.mjs"));
+  const [, path] = moduleFile(`import { defineModel } from "${index}";
+    export function model(rate) {
+      const priced = (count) => count * rate;
+      return defineModel({
+        initial: () => ({ count: 0 }),
+        commands: { add: (cart) => ++cart.count },
+        queries: { total: (cart) => priced(cart.count) },
+      });
+    }
+    export default async ({ kv }) => {
+      await (await kv.openKeyspace("carts", model(2))).at("key").add();
+    };`) as [string, string];
+  const { address } = await serve(["--module", path]);
+  const [, client] = moduleFile(`import { connect } from "${index}";
+    import { model } from "${pathToFileURL(path)}";
+    for (const [rate, outcome] of [[2, "local"], [3, "version"]]) {
+      const client = await connect({ seeds: ["${address}"], localReads: true, logger: null });
+      const cart = (await client.kv.openKeyspace("carts", model(rate))).at("key");
+      while (!new RegExp(\`outcome="\${outcome}"} [1-9]\`).test(await client.metrics()))
+        await Promise.all(Array.from({ length: 100 }, () => cart.total()));
+      console.log(outcome, String(await cart.total()));
+      await client.close();
+    }`) as [string, string];
+  const { output } = await startCommand(process.execPath, [client]).ended;
+  expect(output).toBe("local 2\nversion 2\n");
 });
 
 test("is live but not ready until the module file has finished", async () => {

@@ -33,8 +33,8 @@ const LARGE_KEY_TICKS = 128;
 
 /** The code with which a process answers a keyspace's queries. */
 export interface ClientCode extends Pick<QueryCode, "keyspace" | "module" | "expiry"> {
-  /** Leaders grant leases only for their own version. */
-  readonly version: string;
+  /** Leaders grant leases only for their own version. These are tried in turn. */
+  readonly versions: readonly string[];
 }
 
 /** The dependencies of `ClientReads`. */
@@ -84,7 +84,9 @@ class LeasedShard extends LeasedReads {
   readonly afterFetch: Pick<LeaseHolder, "answer"> = {
     answer: (key, argument) => this.evaluate(key, argument),
   };
-  private readonly version: string;
+  private readonly versions: readonly string[];
+  /** The position of the version for which the lease is requested. */
+  private versionAt = 0;
   private readonly node: ClientReadsContext;
   /** The tick until which each key is not fetched again. */
   private readonly largeKeys = new Map<KeyIdentity, number>();
@@ -92,7 +94,7 @@ class LeasedShard extends LeasedReads {
   constructor(group: number, code: ClientCode, node: ClientReadsContext) {
     const { engine, heap, followers } = node;
     super({ ...code, group }, engine, followers);
-    this.version = code.version;
+    this.versions = code.versions;
     this.node = node;
     this.cache = new FollowerCache(engine, group, heap, followers.index);
     this.owner = { group };
@@ -154,7 +156,10 @@ class LeasedShard extends LeasedReads {
     const leader = this.node.remoteLeader(group);
     if (leader === 0 || this.engine.isEnding) return;
     this.leader = leader;
-    const lease = this.engine.requestClientLease(group, leader, this.version, readsPerSecond);
+    if (this.lease?.isRunning() === false && this.lease.obstacle(0) === "version")
+      this.versionAt = (this.versionAt + 1) % this.versions.length;
+    const version = this.versions[this.versionAt] as string;
+    const lease = this.engine.requestClientLease(group, leader, version, readsPerSecond);
     if (lease === null) return;
     this.dropLease();
     this.lease = lease;

@@ -65,8 +65,8 @@ export function checkModule(module: unknown, hook: unknown): void {
 }
 
 /**
- * Validates a module's `version`. Only `localReads` uses it, and a module without that option may
- * have a member of this name for its own purposes. @throws `INVALID_MODULE`
+ * Validates a module's `version`. Only `localReads: true` needs it, and a module without that option
+ * may have a member of this name for its own purposes. @throws `INVALID_MODULE`
  */
 export function checkModuleVersion(module: object): void {
   if (hasValidVersion(module)) return;

@@ -44,7 +44,9 @@ export interface RaftOptions extends GroupOverrides {
    * Lets followers answer linearizable queries from their own replica, under a read lease. Writes
    * then wait for every lease holder, and a holder that fails delays them once, by about 300 ms.
    * Like the module, it is not stored with the keyspace, so pass the same on every member. Default:
-   * true for the store, caches and sessions, and false for other modules.
+   * true for the store, caches and sessions, and false for other modules except models. A model
+   * reads locally while its queries, and the helpers and data that they use, equal the leader's.
+   * With `true`, only its `version` is compared.
    */
   readonly localReads?: boolean | undefined;
   /**

@@ -10,6 +10,7 @@ import { type KeyspaceReplica, Queries } from "../../calls/read/queries.ts";
 import { indexesOf } from "../../cluster/directory/indexes.ts";
 import type { DirectoryState, KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { isTransfer } from "../../cluster/directory/workflow.ts";
+import { hasValidVersion } from "../../config/options/checks.ts";
 import type { NativeEngine } from "../../replica/addon/engine.ts";
 import type { KeyHash } from "../../replica/addon/engine-types.ts";
 import type { DeferredCleanup } from "../../replica/host/cleanup.ts";
@@ -22,6 +23,7 @@ import { findEntry, type KeyIndex } from "../../shard/protocol/entry.ts";
 import type { Binding } from "../../shard/protocol/hosted-shard.ts";
 import { KeyspaceFollowers } from "../../shard/read-cache/local-reads.ts";
 import type { Core } from "../core/core.ts";
+import { closureHashOf } from "../models/closures.ts";
 import { callChecks } from "../models/define-value.ts";
 import { fingerprintOf } from "../models/fingerprint.ts";
 import { heapOf } from "../wiring/shard-context.ts";
@@ -267,11 +269,14 @@ export class LocalKeyspace implements KeyspaceReplica {
     this.checks = callChecks(module);
     this.hook = nextHook;
     this.isOutdated = false;
-    this.readVersion = readVersionOf(this.code as BoundCode);
-    this.binding = bindingOf(this.code as BoundCode);
+    const code = this.code as BoundCode;
+    this.readVersion = readVersionOf(code);
+    this.binding = bindingOf(code);
     const { name: keyspace, readVersion: version } = this;
     this.queries.leases?.bind(
-      version === null ? null : { keyspace, module, expiry: nextExpiry, version },
+      version === null
+        ? null
+        : { keyspace, module, expiry: nextExpiry, versions: leaseVersionsOf(code, version) },
     );
     return true;
   }
@@ -300,10 +305,31 @@ function bindingOf({ module, hook, expiry }: BoundCode): Binding {
 /** Leaders grant read leases only to processes that compute the same string. */
 function readVersionOf({ module, hook, expiry, localReads }: BoundCode): string | null {
   // That hook is promised every query, on the leader.
-  if (!(localReads ?? module.readsLocally) || hook?.onQueryAnswered !== undefined) return null;
-  const version = module.version ?? module.builtInVersion ?? fingerprintOf(module);
+  if (localReads === false || hook?.onQueryAnswered !== undefined) return null;
+  const version =
+    (localReads ?? module.readsLocally)
+      ? (module.version ?? module.builtInVersion ?? fingerprintOf(module))
+      : modelVersionOf(module);
+  if (version === null) return null;
   const slidingTtl = expiry?.since === "use" ? expiry.after : 0;
   const text = JSON.stringify([module.kind, version, slidingTtl]);
   // Every lease request carries it, so its length must not depend on the application.
   return createHash("sha256").update(text).digest("hex").slice(0, 16);
+}
+
+/**
+ * Without `localReads: true`, nobody has promised that `version` follows the queries. So everything
+ * that their results depend on must be equal. `null` if that cannot be told, and for other modules.
+ */
+function modelVersionOf(module: ValuePerKey): unknown[] | null {
+  const { queryCode, version } = module;
+  if (queryCode === undefined || !hasValidVersion(module)) return null;
+  const closures = closureHashOf(queryCode);
+  return closures === null ? null : [version, fingerprintOf(module), closures];
+}
+
+/** A client does not know whether the members have passed `localReads: true`, so it tries both. */
+function leaseVersionsOf(code: BoundCode, version: string): string[] {
+  const byDefault = code.localReads ? readVersionOf({ ...code, localReads: undefined }) : null;
+  return [...new Set([byDefault ?? version, version])];
 }

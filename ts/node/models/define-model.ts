@@ -247,7 +247,8 @@ export interface ModelDefinition<
  * A command on a missing key creates it, unless the command throws or calls `context.delete()`.
  * Functions must be synchronous and free of side effects, because they may run more than once.
  * A function may be given as `{ input, output, run }`, with schemas for its argument and result.
- * Every call has a load of 1, and every value a size of 1.
+ * Every call has a load of 1, and every value a size of 1. Followers with the leader's code answer
+ * frequent queries themselves; see `RaftOptions.localReads`.
  *
  * @param model - The initial value, commands, queries and indexes. Annotate the key in `initial`
  *   and each function's argument; TypeScript infers the rest.
@@ -316,7 +317,8 @@ export function defineModel<
     const { commands, queries, callbacks } = definition;
     checkMethodNames(definition);
     const sources = [...commands, ...queries, ...Object.entries(callbacks)];
-    return new NamedModule(asValueDefinition(definition, schemas), sources, schemas);
+    const queryCode = [callbacks.upgrade, queries];
+    return new NamedModule(asValueDefinition(definition, schemas), { sources, schemas, queryCode });
   }) as never;
 }
 

@@ -359,6 +359,13 @@ function readFunctions(
   throw new RaftKVError("INVALID_MODULE", message);
 }
 
+/** What the application wrote of a model. */
+interface ModelCode {
+  readonly sources: readonly Source[];
+  readonly schemas: ModelSchemas;
+  readonly queryCode: readonly unknown[];
+}
+
 /** The module that `defineValue` and `defineModel` return. */
 export class NamedModule implements ValuePerKey {
   readonly commands: Functions<CommandOutcome<unknown, unknown>>;
@@ -370,10 +377,12 @@ export class NamedModule implements ValuePerKey {
 
   /** The position of the call's argument among the parameters of the `sources`. */
   private readonly argumentAt: number;
+  private readonly modelQueryCode: ModelCode["queryCode"] | undefined;
 
-  /** `sources` are the functions of a model. */
-  constructor(definition: Definition, sources?: readonly Source[], schemas?: ModelSchemas) {
+  constructor(definition: Definition, model?: ModelCode) {
     const { commands, queries, callbacks, settings } = definition;
+    const { sources, schemas, queryCode } = model ?? {};
+    this.modelQueryCode = queryCode;
     this.commands = new Functions("command", commands);
     this.queries = new Functions("query", queries);
     this.sources = sources ?? [...commands, ...queries];
@@ -386,6 +395,11 @@ export class NamedModule implements ValuePerKey {
   /** A getter, so that a spread copy with another `command` does not inherit it. */
   get hasNamedCalls(): boolean {
     return true;
+  }
+
+  /** A getter for the same reason. */
+  get queryCode(): readonly unknown[] | undefined {
+    return this.modelQueryCode;
   }
 
   /** What the command or query of this name does with the call's argument. */

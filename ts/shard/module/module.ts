@@ -137,6 +137,8 @@ export interface ValuePerKey<
   };
   /** @internal The default of `localReads`, which also applies where a member hosts the module. */
   readonly readsLocally?: boolean | undefined;
+  /** @internal Set for a model: its `upgrade` and its queries, as the application wrote them. */
+  readonly queryCode?: readonly unknown[] | undefined;
   /** @internal Makes a new keyspace `ordered`, which saves changing the option afterwards. */
   readonly startsOrdered?: boolean | undefined;
   /** @internal A query whose result is the value itself, which the leader's engine can answer. */
@@ -164,9 +166,10 @@ export interface ValuePerKey<
   /** @internal Recognizes a command that never changes its key. */
   readonly isCheck?: ((argument: unknown) => boolean) | undefined;
   /**
-   * With `localReads`, a follower answers queries only while its module has the same version as the
-   * leader's. Change it when a release changes the results of queries. Default: a hash of the
-   * source text of the module's functions, which does not cover the functions that they call.
+   * A follower answers queries only while its module has the same version as the leader's. With
+   * `localReads: true` nothing else is compared, so change it when a release changes the results of
+   * queries. Default: a hash of the source text of the module's functions, which does not cover the
+   * functions that they call.
    */
   readonly version?: string | number | undefined;
   /**
