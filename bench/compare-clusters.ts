@@ -23,11 +23,7 @@ export async function measureClusterRound(
   try {
     for (const [at, of] of folders.entries()) {
       const place = join(directory, `${round}-${at}`);
-      const cluster = await startCluster(place, {
-        leaders: 3,
-        folder: of,
-        network: currentNetwork(),
-      });
+      const cluster = await startCluster(place, currentNetwork(), of);
       clusters.push(cluster);
       for (const name of cluster.keyspaces) {
         await fill(operationsOf(await cluster.node.kv.bindKeyspace(name, registers)));
@@ -38,7 +34,7 @@ export async function measureClusterRound(
     const comparisons: Comparison[] = [];
     for (const what of CALLS) {
       for (const clients of extent.clients) {
-        const callers = { what, clients, seconds: extent.seconds, bytes: extent.bytes[0] ?? 1 };
+        const callers = { what, clients, seconds: extent.seconds, bytes: extent.bytes };
         const samplerOf = (cluster: Cluster) => () => runEverywhere(cluster, callers);
         const pairs = await samplePairs(samplerOf(own), samplerOf(other), isOwnFirst);
         comparisons.push({ what: `${what} on each of three processes`, clients, pairs });
@@ -57,9 +53,7 @@ async function runEverywhere(
   const request = { ...callers, keyspaces };
   const rates = await Promise.all([
     runCallers(node, request),
-    ...members.map(async (member): Promise<Rate> => {
-      return JSON.parse(await member.request({ call: "run", callers: request }));
-    }),
+    ...members.map((member) => member.call("runCallers", request)),
   ]);
   const perSecond = rates.reduce((sum, rate) => sum + rate.perSecond, 0);
   const cpu = rates.reduce((sum, rate) => sum + rate.perSecond * rate.cpuMicroseconds, 0);

@@ -111,10 +111,10 @@ export async function measureRound(
   const operations: Record<string, Operation>[] = [];
   try {
     for (const [at, build] of builds.entries()) {
-      const store = await openStore(join(directory, `${round}-${at}`), 1, build);
+      const store = await openStore(join(directory, `${round}-${at}`), build);
       stores.push(store);
       await fill(operationsOf(store.keyspace));
-      const calls = CALLS.map((it) => [it, operationOf(store.keyspace, it, extent.bytes[0] ?? 1)]);
+      const calls = CALLS.map((it) => [it, operationOf(store.keyspace, it, extent.bytes)]);
       operations.push({ ...Object.fromEntries(calls), ...(await hotKeyOperations(store)) });
     }
     const [own, others] = isOwnFirst ? operations : operations.toReversed();

@@ -6,12 +6,12 @@ import type { Operation } from "./loop.ts";
 type Change = { fill: number } | { entry: number; text: string; throws: boolean };
 type Maps = Keyspace<string, Change, number, null, number>;
 
-export const TEXT_BYTES = 64;
-/** Entry counts of a 1 KiB and a 100 KiB Map. Only the first `SMALL_MAP` entries are updated. */
-export const SMALL_MAP = 16;
-export const LARGE_MAP: number = (100 * 1024) / TEXT_BYTES;
+const TEXT_BYTES = 64;
+/** The entries of a Map of 100 KiB, and how many of them are updated. */
+const ENTRIES: number = (100 * 1024) / TEXT_BYTES;
+const HOT_ENTRIES = 16;
 
-export const maps: ValuePerKey<Map<number, string>, string, Change, number, null, number> = {
+const maps: ValuePerKey<Map<number, string>, string, Change, number, null, number> = {
   command: (previous, _size, _key, change) => {
     const map = previous ?? new Map<number, string>();
     if ("fill" in change) {
@@ -24,18 +24,13 @@ export const maps: ValuePerKey<Map<number, string>, string, Change, number, null
 };
 
 /** Changes one entry of a key's Map. */
-export function changeEntry(
-  keyspace: Maps,
-  key: string,
-  turn: number,
-  throws = false,
-): Promise<number> {
+function changeEntry(keyspace: Maps, key: string, turn: number, throws = false): Promise<number> {
   const text = String(turn).padStart(TEXT_BYTES, "0");
-  return keyspace.command(key, { entry: turn % SMALL_MAP, text, throws });
+  return keyspace.command(key, { entry: turn % HOT_ENTRIES, text, throws });
 }
 
 /** Like `changeEntry`, but every second command throws. */
-export function halfThrowing(keyspace: Maps, key: string): Operation {
+function halfThrowing(keyspace: Maps, key: string): Operation {
   return (turn) =>
     changeEntry(keyspace, key, turn, turn % 2 === 1).catch((error: unknown) => {
       if (turn % 2 === 0) throw error;
@@ -48,7 +43,7 @@ export async function hotKeyOperations({
   keyspace,
 }: Store): Promise<Record<string, Operation>> {
   const large = await node.kv.openKeyspace("maps", maps, null, { maxShards: 1 });
-  await large.command("large", { fill: LARGE_MAP });
+  await large.command("large", { fill: ENTRIES });
   return {
     "add to one counter": () => keyspace.command("counter", "increment"),
     "change an entry of a Map of 100 KiB": (turn) => changeEntry(large, "large", turn),

@@ -15,8 +15,7 @@ export async function runIsolated(
     const failure = error instanceof Error ? error.message : String(error);
     log(`  failed: ${failure}`);
     const seconds = (performance.now() - start) / 1000;
-    const outcome = { cases: [], measures: [] };
-    return { workload: name, title, seconds, outcome, failure };
+    return { workload: name, title, seconds, lines: [], failure };
   }
 }
 

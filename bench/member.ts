@@ -1,100 +1,64 @@
 /**
- * The child process of a benchmark cluster. It answers each request from its parent with
- * `{ id, result }` or `{ id, error }`. Its arguments are the node options as JSON and, optionally,
- * a built checkout to run instead of this build.
+ * A member in a child process, which member-process.ts controls. Its arguments are the node options
+ * as JSON and, optionally, a built checkout to run instead of this build.
  */
-import { setTimeout as sleep } from "node:timers/promises";
-import { createNode, SplitMergePolicy } from "raft-kv";
-import { openQueue } from "raft-kv/parts";
+import { createNode, openStore, SplitMergePolicy } from "raft-kv";
 import { type Callers, runCallers } from "./callers.ts";
 import { loadBuild } from "./compare.ts";
 import { registers } from "./contenders/raft-kv.ts";
-import { counter, forEachGroup, groupNames } from "./idle-groups.ts";
-import { type LargeStep, runLargeStep } from "./large-node.ts";
-import { runSlowStep, type SlowStep } from "./slow-node.ts";
-import { openStreamsShop } from "./streams-shop.ts";
-
-/** A request from the parent process. */
-export interface MemberRequest {
-  readonly id: number;
-  readonly call:
-    | ("activate" | "deactivate" | "open" | "run" | "cpu" | "memory" | "ready")
-    | ("bindGroups" | "addGroups" | "useGroups" | "workQueues" | "openStreams");
-  /** The keyspaces to open. */
-  readonly keyspaces?: readonly string[];
-  /** The job queues to open. */
-  readonly queues?: readonly string[];
-  /** The number of application consensus groups, or of queues with workers. */
-  readonly groups?: number;
-  /** Client load to generate. */
-  readonly callers?: Callers;
-  /** A step of a large-data workload. */
-  readonly large?: LargeStep;
-  /** A step of a slow-command workload. */
-  readonly slow?: SlowStep;
-}
-
-const POLL_MS = 50;
+import { fillKeys, keyAt } from "./key-load.ts";
+import { runClients } from "./loop.ts";
 
 const [, , options = "{}", folder] = process.argv;
 const build = folder === undefined ? { createNode, SplitMergePolicy } : await loadBuild(folder);
 const node = build.createNode(JSON.parse(options));
 
-/** Adds groups, and waits until each has its three members and a leader. */
-async function addGroups(names: readonly string[]): Promise<void> {
-  await forEachGroup(names, (name) => node.fleet.addConsensusGroup(name, 3, { module: counter }));
-  for (;;) {
-    const views = await node.fleet.admin.groups();
-    const healthy = views.filter(({ system, state, members }) => {
-      return !system && state === "ok" && members.length === 3;
-    });
-    if (healthy.length === names.length) return;
-    await sleep(POLL_MS);
-  }
-}
+const open = () => openStore({ kv: node.kv });
 
-/** Opens queues with default options, and starts a worker on each. */
-function workQueues(names: readonly string[]): Promise<void> {
-  return forEachGroup(names, async (name) =>
-    (await openQueue(name, { kv: node.kv })).work(() => {}),
-  );
-}
-
-async function answer(request: MemberRequest): Promise<string> {
-  const { call, keyspaces = [], groups = 0, callers, large, slow } = request;
-  const names = groupNames(groups);
-  if (call === "memory") return String(process.memoryUsage().rss);
-  if (call === "ready") return String((await node.fleet.readiness()).ready);
-  if (call === "bindGroups") for (const name of names) node.fleet.bindGroupModule(name, counter);
-  if (call === "addGroups") await addGroups(names);
-  if (call === "useGroups") await forEachGroup(names, (name) => node.fleet.command(name, 1));
-  if (call === "workQueues") await workQueues(names);
-  if (call === "openStreams") await openStreamsShop(node.kv);
-  if (callers !== undefined) return JSON.stringify(await runCallers(node, callers));
-  if (large !== undefined) return JSON.stringify(await runLargeStep(node, large));
-  if (slow !== undefined) return String(await runSlowStep(node, slow));
-  if (call === "cpu") {
-    const { user, system } = process.cpuUsage();
-    return String(user + system);
-  }
-  if (call === "deactivate") {
-    await node.fleet.deactivate();
-    return "";
-  }
-  if (call === "activate") {
+const calls = {
+  /** Returns the node's name. */
+  async activate(_: null) {
     await node.fleet.activate("bench");
     await node.kv.init();
-  }
-  const policy = new build.SplitMergePolicy({ maxShards: 1 });
-  for (const name of keyspaces) await node.kv.openKeyspace(name, registers, null, policy);
-  for (const name of request.queues ?? []) await openQueue(name, { kv: node.kv, policy });
-  return node.fleet.nodeName();
-}
+    return node.fleet.nodeName();
+  },
+  close: (_: null) => node.close(),
+  async openRegisters(name: string) {
+    await node.kv.openKeyspace(name, registers, null, new build.SplitMergePolicy({ maxShards: 1 }));
+  },
+  runCallers: (callers: Callers) => runCallers(node, callers),
+  async openStore(_: null) {
+    await open();
+  },
+  fill: async (keys: number) => fillKeys(await open(), keys),
+  /** Reads random keys of a filled store, one at a time. */
+  async read({ keys, seconds }: { keys: number; seconds: number }) {
+    const store = await open();
+    return runClients(1, seconds, async () => {
+      const key = keyAt(Math.floor(Math.random() * keys));
+      if ((await store.get(key)) === undefined) throw new Error(`${key} is lost`);
+    });
+  },
+  async cpuMicroseconds(_: null) {
+    const { user, system } = process.cpuUsage();
+    return user + system;
+  },
+  /** In bytes, after a garbage collection. */
+  async memory(_: null) {
+    const gauge = /^raftkv_keys_memory_bytes\S* (.+)/m.exec(await node.fleet.metrics());
+    if (gauge === null) throw new Error("the metrics lack raftkv_keys_memory_bytes");
+    globalThis.gc?.();
+    const peak = process.resourceUsage().maxRSS * 1024;
+    return { keys: Number(gauge[1]), resident: process.memoryUsage.rss(), peak };
+  },
+};
 
-process.on("message", (request: MemberRequest) => {
-  answer(request).then(
-    (result) => process.send?.({ id: request.id, result }),
-    (error: unknown) => process.send?.({ id: request.id, error: String(error) }),
+export type Calls = typeof calls;
+
+process.on("message", ([name, argument]: [keyof Calls, never]) => {
+  calls[name](argument).then(
+    (result) => process.send?.({ result }),
+    (error: unknown) => process.send?.({ error: String(error) }),
   );
 });
 // Do not outlive an interrupted benchmark.

@@ -10,7 +10,7 @@ import { EXTENTS, type Extent, type Workload } from "./suite.ts";
 export const USAGE = `usage: npm run bench -- [--all | --only NAME,NAME] [--quick | --tiny] [--rounds N] [--seconds N]
                         [--keep-addon] [--no-peers] [--insecure] [--output FOLDER]
          headline:      [--contenders NAME,NAME] [--delay MS,MS] [--rate N] [--keys N] [--profile FOLDER]
-         others:        [--clients N,N] [--bytes N,N] [--keys N]
+         others:        [--keys N]
        npm run bench -- --against FOLDER [--three] [--quick] [--clients N,N] [--bytes N]
                         [--delay MS] [--slow-sync MS] [--insecure]
        npm run bench -- --list | --install-peers`;
@@ -99,8 +99,8 @@ export function parseOptions(args: readonly string[]): Options {
     rounds: rounds ?? preset.rounds,
     seconds: seconds ?? preset.seconds,
     clients: parseNumbers(flags.clients) ?? preset.clients,
-    bytes: parseNumbers(flags.bytes) ?? preset.bytes,
-    manyKeys: parseNumbers(flags.keys)?.[0] ?? preset.manyKeys,
+    bytes: parseNumbers(flags.bytes)?.[0] ?? preset.bytes,
+    keys: parseNumbers(flags.keys)?.[0] ?? preset.keys,
   };
   const plan = {
     scenarios,

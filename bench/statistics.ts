@@ -7,13 +7,8 @@ export interface Figures {
   readonly p50: number;
   readonly p99: number;
   readonly max: number;
-  /** CPU time per operation, summed over all threads of all processes involved. */
+  /** CPU time per operation, summed over all threads of the process. */
   readonly cpuMicroseconds: number;
-}
-
-/** The best round, with the minimum and maximum throughput of all rounds. */
-export interface Summary extends Figures {
-  readonly spread: readonly [number, number];
 }
 
 /** The nearest-rank quantile of a sorted sample, or 0 if it is empty. */
@@ -34,18 +29,4 @@ export function figuresOf(sample: Float64Array, elapsed: number, cpu: number): F
     max: quantile(sorted, 1),
     cpuMicroseconds: cpu / Math.max(1, sorted.length),
   };
-}
-
-/** The run with the most operations per second, with the spread of all. */
-export function summaryOf(rounds: readonly Figures[]): Summary {
-  const [first, ...others] = rounds;
-  if (first === undefined) throw new Error("nothing was measured");
-  const best = others.reduce((a, b) => (b.perSecond > a.perSecond ? b : a), first);
-  const rates = rounds.map(({ perSecond }) => perSecond);
-  return { ...best, spread: [Math.min(...rates), Math.max(...rates)] };
-}
-
-/** The ratio of the best throughputs, or `null` if `other` completed no operation. */
-export function ratioOf(own: Summary, other: Summary): number | null {
-  return other.perSecond > 0 ? own.perSecond / other.perSecond : null;
 }

@@ -11,7 +11,6 @@ const PROGRAMS = [
   "main",
   "member",
   "guard",
-  "first-answer",
   "headline/variant",
   "headline/application",
   "headline/keyspaces",

@@ -18,15 +18,13 @@ import { requireProfdata } from "./toolchain.mjs";
  * A process writes its profile when it exits, so one that is killed contributes nothing.
  */
 const WORKLOADS = [
-  ...["sets", "documents", "structured", "large-values", "expiry", "alarms", "watching", "shards"],
-  ...["filling", "many-keys", "resting", "replicas", "split", "growing"],
-  ...["sessions", "waiting", "cluster", "idle"],
-  ...["transactions", "queue", "queue-cluster"],
-  // Headline scenarios, each with three members and with clients.
+  ...["training", "resharding", "transactions"],
+  // Headline scenarios, on three members and, where they have them, on clients.
   ...["read100", "read95", "read95x32", "read50x32", "forwarded", "client-reads"],
   ...["write", "writex32", "client-writes", "http", "shards16"],
+  ...["command", "indexed", "index-page", "checkoutx32-workers", "callbackx32"],
 ];
-const EXTENT = ["--quick", "--no-peers", "--clients", "1,64,1024", "--bytes", "5,1024"];
+const EXTENT = ["--quick", "--no-peers"];
 
 /**
  * Removes cross-compilation and the target's glibc suffix from napi arguments. Zig cannot link the

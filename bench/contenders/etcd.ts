@@ -1,22 +1,17 @@
-/** etcd with its Node client: one member, or three on this machine. */
+/** etcd on this machine, with its Node client. */
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Contender, KEYS, keyOf } from "./contender.ts";
+import type { Contender } from "./contender.ts";
 import {
   freePorts,
   LOOPBACK,
   type Network,
   type PackageLoader,
-  type Peers,
   type Server,
   startServer,
 } from "./peers.ts";
 
 const START_MS_MAX = 30_000;
-/** Written repeatedly at startup, until the cluster has a quorum. */
-const FIRST_KEY = "first";
-/** Keys per prefill transaction. etcd allows at most 128. */
-const FILL_BATCH_KEYS = 100;
 
 interface Put {
   exec(): Promise<unknown>;
@@ -32,12 +27,6 @@ export interface EtcdTxnReply {
 export interface EtcdClient {
   kv: { txn(request: object): Promise<EtcdTxnReply> };
   put(key: string): { value(value: string): Put };
-  if(
-    key: string,
-    column: "Version",
-    comparison: ">",
-    value: number,
-  ): { then(...puts: Put[]): { commit(): Promise<unknown> } };
   get(key: string): { string(): Promise<string | null> };
   maintenance: { status(): Promise<{ leader: string; header: { member_id: string } }> };
   close(): void;
@@ -94,48 +83,4 @@ export async function connectEtcdLeader(
     }
   }
   throw new Error("timed out waiting for an etcd leader");
-}
-
-/** A cluster of etcd members with default durability and linearizable reads. */
-export async function etcd(peers: Peers, directory: string, members: 1 | 3): Promise<Contender> {
-  const { servers, urls } = await startEtcdCluster(directory, members);
-  const client = connectEtcd(peers, urls);
-  const contender: Contender = {
-    name: members === 1 ? "etcd" : "etcd, 3 members",
-    role: "peer",
-    ...operationsOf(client),
-    otherCpu: async () => servers.reduce((sum, server) => sum + server.cpu(), 0),
-    close: async () => {
-      client.close();
-      await Promise.all(servers.map((server) => server.stop()));
-    },
-  };
-  try {
-    await waitUntilReady(contender);
-    for (let from = 0; from < KEYS; from += FILL_BATCH_KEYS) {
-      const keys = Array.from({ length: FILL_BATCH_KEYS }, (_, at) => keyOf(from + at));
-      const puts = keys.map((key) => client.put(key).value("filled"));
-      await client
-        .if(FIRST_KEY, "Version", ">", 0)
-        .then(...puts)
-        .commit();
-    }
-    return contender;
-  } catch (error) {
-    await contender.close();
-    throw error;
-  }
-}
-
-async function waitUntilReady(contender: Contender): Promise<void> {
-  const end = performance.now() + START_MS_MAX;
-  for (;;) {
-    try {
-      await contender.set(FIRST_KEY, "");
-      return;
-    } catch (error) {
-      if (performance.now() > end) throw error;
-      await sleep(100);
-    }
-  }
 }

@@ -7,20 +7,12 @@ import { join } from "node:path";
 
 /** Pinned versions of the peers' packages. */
 const PACKAGES = {
-  "better-sqlite3": "13.3.0",
   etcd3: "1.1.2",
   ioredis: "6.2.0",
-  lmdb: "3.5.12",
-  // The packages that `raft-kv/parts` replaces, and their peer dependencies.
-  "connect-redis": "11.0.0",
-  "express-session": "1.19.0",
-  redis: "6.4.0",
-  bullmq: "6.9.14",
-  "rate-limiter-flexible": "11.10.0",
 };
 const CLOCK_TICKS_PER_SECOND = 100;
 
-export type PeerName = "redis" | "etcd" | "lmdb" | "better-sqlite3";
+export type PeerName = "redis" | "etcd";
 
 /** The address that servers bind, and the address at which other processes reach them. */
 export interface Network {
@@ -66,21 +58,19 @@ export function findPeers(folder: string, wanted?: readonly string[]): Peers {
   const { load } = packageLoader(folder);
   const found: PeerName[] = [];
   const skipped: string[] = [];
-  const detect = (name: PeerName, packageName: string, server?: string) => {
+  const detect = (name: PeerName, packageName: string, server: string) => {
     if (wanted?.includes(name) === false) return;
     const missing = unavailableReason(load, packageName, server);
     if (missing === null) found.push(name);
     else skipped.push(`${name}: ${missing}`);
   };
-  detect("lmdb", "lmdb");
-  detect("better-sqlite3", "better-sqlite3");
   detect("redis", "ioredis", "redis-server");
   detect("etcd", "etcd3", "etcd");
   return { found, skipped, load };
 }
 
-function unavailableReason(load: Peers["load"], name: string, server?: string): string | null {
-  if (server !== undefined && spawnSync(server, ["--version"]).error !== undefined) {
+function unavailableReason(load: Peers["load"], name: string, server: string): string | null {
+  if (spawnSync(server, ["--version"]).error !== undefined) {
     return `${server} is not on PATH`;
   }
   try {

@@ -1,4 +1,4 @@
-/** raft-kv as a contender: one node with a log on disk in this process. */
+/** The keyspace on which two builds are compared. */
 import {
   createNode,
   type Keyspace,
@@ -6,7 +6,7 @@ import {
   SplitMergePolicy,
   type ValuePerKey,
 } from "raft-kv";
-import { type Contender, fill } from "./contender.ts";
+import type { Contender } from "./contender.ts";
 
 type Command = { set: unknown } | "increment";
 
@@ -35,22 +35,16 @@ export interface Store {
   readonly keyspace: Registers;
 }
 
-/** Opens a node with one keyspace, which splits into exactly `shards` shards once it has keys. */
+/** Opens a node with one keyspace of one shard. */
 export async function openStore(
   dataDir: string,
-  shards = 1,
   build: Build = { createNode, SplitMergePolicy },
 ): Promise<Store> {
   const node = build.createNode({ dataDir });
   try {
     await node.fleet.activate("bench");
     await node.kv.init();
-    const splitting = shards === 1 ? {} : { maxKeysPerShard: 1 };
-    const policy = new build.SplitMergePolicy({
-      minShards: shards,
-      maxShards: shards,
-      ...splitting,
-    });
+    const policy = new build.SplitMergePolicy({ maxShards: 1 });
     const keyspace = await node.kv.openKeyspace("registers", registers, null, policy);
     return { node, keyspace };
   } catch (error) {
@@ -61,19 +55,9 @@ export async function openStore(
 }
 
 /** Adapts a keyspace to the `Contender` operations. */
-export function operationsOf(keyspace: Registers) {
+export function operationsOf(keyspace: Registers): Contender {
   return {
-    role: "raft-kv" as const,
     set: (key: string, value: string) => keyspace.command(key, { set: value }),
     get: (key: string) => keyspace.query(key, "get"),
-    increment: (key: string) => keyspace.command(key, "increment"),
   };
-}
-
-/** Opens a single prefilled node. */
-export async function raftKv(dataDir: string, name = "raft-kv"): Promise<Contender> {
-  const { node, keyspace } = await openStore(dataDir);
-  const operations = operationsOf(keyspace);
-  await fill(operations);
-  return { name, ...operations, close: () => node.close() };
 }

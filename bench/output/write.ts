@@ -1,4 +1,4 @@
-/** Writes a report: Markdown, JSON, and a plot for each workload that has rates. */
+/** Writes a report: Markdown, JSON, and the headline's plots. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { arch, cpus, platform } from "node:os";
 import { join } from "node:path";
@@ -8,8 +8,7 @@ import { headlinePlot } from "../headline/plot.ts";
 import type { HeadlineResults } from "../headline/results.ts";
 import { shardsPlot } from "../headline/shards-plot.ts";
 import type { Context, Result } from "../suite.ts";
-import { markdown } from "./markdown.ts";
-import { plot } from "./plot.ts";
+import { workloadSection } from "./markdown.ts";
 
 /** Writes report.md, report.json and the plots into a folder. */
 export function writeReport(
@@ -33,11 +32,6 @@ export function writeReport(
     ...headline.notes,
     ...headline.failures.map((why) => `**failed:** ${why}`),
   ];
-  const plotted = results.filter(({ outcome }) => outcome.cases.length > 0);
-  for (const { workload, title, outcome } of plotted) {
-    writeFileSync(join(folder, `${workload}.svg`), plot(title, outcome.cases));
-  }
-  const names = plotted.map(({ workload }) => workload);
   const lines = ["# Benchmark report", "", ...head.map((line) => `- ${line}`)];
   if (headline.results.length > 0) lines.push("", "## Three processes");
   for (const [file, description, picture] of [
@@ -49,9 +43,7 @@ export function writeReport(
     lines.push("", `![${description}](${file})`);
   }
   lines.push(...headlineMarkdown(headline.results));
-  if (results.length > 0) {
-    lines.push(...markdown(results, names, `${extent.rounds} rounds of ${extent.seconds} s`));
-  }
+  lines.push(...results.flatMap(workloadSection));
   writeFileSync(join(folder, "report.md"), `${lines.join("\n")}\n`);
   const { found, skipped } = peers;
   const whole = {

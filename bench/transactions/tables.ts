@@ -5,7 +5,7 @@ import { CONTENDERS } from "../headline/scenarios.ts";
 import type { TransferResults, TransferRound } from "./rounds.ts";
 
 /** One entrant's figure divided by another's, for each round that has both. */
-export function ratiosOf(
+function ratiosOf(
   results: TransferResults,
   [label, base]: readonly [string, string],
   figure: "perSecond" | "p50",
@@ -17,7 +17,7 @@ export function ratiosOf(
 }
 
 /** The transfers that each caller completed in all rounds. */
-export function countsPerCaller(rounds: readonly TransferRound[]): number[] {
+function countsPerCaller(rounds: readonly TransferRound[]): number[] {
   return (rounds[0]?.counts ?? []).map((_, caller) =>
     rounds.reduce((sum, { counts }) => sum + (counts[caller] ?? 0), 0),
   );

@@ -6,14 +6,12 @@ import { expect, test } from "vitest";
 import { compareWith, loadBuild, measureRound, summarizeRatios } from "../../../bench/compare.ts";
 import { KEYS, valuesOf } from "../../../bench/contenders/contender.ts";
 import { NO_PEERS } from "../../../bench/contenders/peers.ts";
-import { evaluateGoals, RATIO_GOALS } from "../../../bench/goals.ts";
-import { zipf } from "../../../bench/key-load.ts";
+import { medianText } from "../../../bench/output/markdown.ts";
 import { escapeText } from "../../../bench/output/plot.ts";
 import { writeReport } from "../../../bench/output/write.ts";
 import { WORKLOADS, workloadsOf } from "../../../bench/registry.ts";
-import { figuresOf, quantile, ratioOf, summaryOf } from "../../../bench/statistics.ts";
-import { type Case, EXTENTS, runWorkload } from "../../../bench/suite.ts";
-import { expectWellFormed } from "./xml.ts";
+import { figuresOf, quantile } from "../../../bench/statistics.ts";
+import { EXTENTS, runWorkload } from "../../../bench/suite.ts";
 
 test("a quantile is a value of the sample, or 0 for an empty sample", () => {
   const sorted = Array.from({ length: 100 }, (_, at) => at + 1);
@@ -34,13 +32,9 @@ test("statistics accept unsorted latencies and report CPU time per operation", (
   expect(figuresOf(new Float64Array(), 0, 8)).toMatchObject({ operations: 0, perSecond: 0 });
 });
 
-test("a summary reports the best round and the spread, and ratios use the best rounds", () => {
-  const round = (count: number) => figuresOf(new Float64Array(count).fill(1), 1000, 0);
-  const own = summaryOf([round(4), round(8), round(6)]);
-  expect(own).toMatchObject({ perSecond: 8, spread: [4, 8] });
-  expect(ratioOf(own, summaryOf([round(2)]))).toBe(4);
-  expect(ratioOf(own, summaryOf([round(0)]))).toBeNull();
-  expect(() => summaryOf([])).toThrow("nothing was measured");
+test("repeated measurements are reported as their median and range", () => {
+  expect(medianText([1900, 1100, 1200], "ms")).toBe("1,200 ms (1,100–1,900)");
+  expect(medianText([7], "s")).toBe("7 s");
 });
 
 test("consecutive passes write different values to each key", () => {
@@ -49,11 +43,6 @@ test("consecutive passes write different values to each key", () => {
   const [first, second] = [pass(), pass()];
   expect(first.filter((text, at) => text === second[at])).toEqual([]);
   expect(new Set(first.map((text) => text.length))).toEqual(new Set([5]));
-});
-
-test("the Zipf distribution sends half of all calls to 1,000 of a million keys", () => {
-  expect([zipf(1e6, 0), zipf(1e6, 1 - 1e-12)]).toEqual([0, 999_999]);
-  expect(Math.round(Math.log10(zipf(1e6, 0.5)))).toBe(3);
 });
 
 test("a comparison of two builds reports throughput and CPU ratios", async () => {
@@ -82,39 +71,8 @@ test("a comparison of two builds reports throughput and CPU ratios", async () =>
 
 test("workloads have unique names and can be selected by name", () => {
   expect(new Set(WORKLOADS.map(({ name }) => name)).size).toBe(WORKLOADS.length);
-  expect(workloadsOf(["gets", "sets"]).map(({ name }) => name)).toEqual(["sets", "gets"]);
-  expect(() => workloadsOf(["sets", "sest"])).toThrow("no such workload: sest");
-});
-
-test("ratio goals use their own case, and latency goals use the median", () => {
-  const summary = (count: number) => summaryOf([figuresOf(new Float64Array(count), 1000, 0)]);
-  const one = (clients: number, own: number): Case => {
-    const others = [
-      { name: "Map", role: "ceiling" as const, summary: summary(100) },
-      { name: "lmdb", role: "peer" as const, summary: summary(20) },
-    ];
-    const entries = [
-      { name: "raft-kv", role: "raft-kv" as const, summary: summary(own) },
-      ...others,
-    ];
-    return { what: "get", clients, bytes: 5, entries };
-  };
-  const measures = [{ what: "a wait", unit: "ms", values: [30, 9, 8], goal: 10 }];
-  const outcome = { cases: [one(64, 1), one(1024, 70)], measures };
-  const judged = evaluateGoals([{ workload: "gets", title: "", seconds: 1, outcome }]);
-  expect(judged.map(({ what, value, isReached }) => [what, value, isReached])).toEqual([
-    ["get, 1024 clients, vs Map", 0.7, true],
-    ["get, 1024 clients, vs lmdb", 3.5, true],
-    ["a wait", 9, true],
-  ]);
-  const slower = { cases: [one(1024, 69)], measures: [] };
-  const [first] = evaluateGoals([{ workload: "gets", title: "", seconds: 1, outcome: slower }]);
-  expect(first?.isReached).toBe(false);
-});
-
-test("every goal refers to an existing workload", () => {
-  const names = WORKLOADS.map(({ name }) => name);
-  for (const { workload } of RATIO_GOALS) expect(names).toContain(workload);
+  expect(workloadsOf(["idle", "memory"]).map(({ name }) => name)).toEqual(["memory", "idle"]);
+  expect(() => workloadsOf(["idle", "idel"])).toThrow("no such workload: idel");
 });
 
 test("the report is complete even if one workload fails", async () => {
@@ -127,7 +85,7 @@ test("the report is complete even if one workload fails", async () => {
       run: () => Promise.reject(new Error("on <purpose>")),
     };
     const results = [];
-    for (const workload of [broken, ...workloadsOf(["sets"])]) {
+    for (const workload of [broken, ...workloadsOf(["training"])]) {
       results.push(await runWorkload(workload, context));
     }
     const folder = join(directory, "report");
@@ -135,27 +93,10 @@ test("the report is complete even if one workload fails", async () => {
     const read = (name: string) => readFileSync(join(folder, name), "utf8");
     const json = JSON.parse(read("report.json"));
     expect(json.results[0].failure).toContain("on <purpose>");
-    const { cases } = json.results[1].outcome;
-    expect(cases).toHaveLength(2);
-    expect(cases[0].entries.map(({ name }: { name: string }) => name)).toEqual([
-      "raft-kv",
-      "Map",
-      "write + fdatasync",
-    ]);
-    for (const { entries } of cases) {
-      for (const { summary } of entries) {
-        expect(summary.operations).toBeGreaterThan(0);
-        expect(summary.p50).toBeLessThanOrEqual(summary.p99);
-        expect(summary.p99).toBeLessThanOrEqual(summary.max);
-        expect(summary.spread[1]).toBe(summary.perSecond);
-      }
-    }
-    const rows = read("report.md")
-      .split("\n")
-      .filter((line) => line.startsWith("| set |"));
-    expect(rows).toHaveLength(5);
-    for (const row of rows) expect(row.split("|")).toHaveLength(13);
-    expectWellFormed(read("sets.svg"));
+    expect(json.results[1].failure).toBeUndefined();
+    const text = read("report.md");
+    expect(text).toMatch(/## fails\n.*Failed:.*on <purpose>/s);
+    expect(text.match(/^\| .* \| [\d.,]+ s \|$/gm)).toHaveLength(6);
     expect(escapeText("a < b & c")).toBe("a &lt; b &amp; c");
   } finally {
     rmSync(directory, { recursive: true, force: true });

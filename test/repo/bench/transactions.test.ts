@@ -1,7 +1,6 @@
-/** The transaction benchmark's load generator, balance check and goals. */
+/** The transaction benchmark's load generator and balance check. */
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, test } from "vitest";
-import { evaluateGoals } from "../../../bench/goals.ts";
 import { sharedNow } from "../../../bench/headline/closed-loop.ts";
 import {
   ACCOUNT_NAMES,
@@ -46,13 +45,3 @@ test("an abandoned transfer is reported, and does not count as throughput", asyn
 test.each(["loses", "repeats", "tears"] as const)("a bank that %s a transfer fails", (fault) =>
   expect(run(fault)).rejects.toThrow("its transfers add up to"),
 );
-
-test("a minimum is judged by the median round", () => {
-  const measure = (values: number[]) => ({ what: "ratio", unit: "times", values, minimum: 5 });
-  const outcome = { cases: [], measures: [measure([1, 5, 6]), measure([4, 4.9, 60])] };
-  const goals = evaluateGoals([{ workload: "transactions", title: "", seconds: 1, outcome }]);
-  expect(goals.map(({ goal, isReached }) => [goal, isReached])).toEqual([
-    [">= 5 times", true],
-    [">= 5 times", false],
-  ]);
-});

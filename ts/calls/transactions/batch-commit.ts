@@ -346,7 +346,7 @@ export class BatchCommit implements Commit {
    * Returns the batch to commit on reserved keys if the `refusing` groups refuse some members, as
    * `rehearse` does. A single such group needs no dry run, since the others can follow its choice, and
    * neither do shards that one leader decides for.
-   * The dry run would add about 20 % to the CPU time of a repeated batch in the `sell-out` benchmark.
+   * The dry run would add about 20 % to the CPU time of a repeated batch when an article sells out.
    */
   private async anticipate(
     refusing: ReadonlySet<number>,

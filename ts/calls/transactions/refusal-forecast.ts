@@ -34,8 +34,8 @@ export class RefusalForecast {
 
   /**
    * Whether a batch is large, and larger than all earlier ones on its hot keys together. Those then
-   * say little about it, and its repetition would not be spread over them. Without this rule, the
-   * `sell-out` benchmark on four shards attempts every transaction twice, and takes 40 % longer.
+   * say little about it, and its repetition would not be spread over them. Without this rule, a
+   * sell-out on four shards attempts every transaction twice, and takes 40 % longer.
    */
   isBurst(hotKeys: readonly PlannedKey[], members: number): boolean {
     const isLarger = (key: PlannedKey) => members > (this.byKey.get(slotOf(key))?.members ?? 0);
