@@ -20,9 +20,9 @@ import { requireProfdata } from "./toolchain.mjs";
 const WORKLOADS = [
   ...["training", "resharding", "transactions"],
   // Headline scenarios, on three members and, where they have them, on clients.
-  ...["read100", "read95", "read95x32", "read50x32", "forwarded", "client-reads"],
-  ...["write", "writex32", "client-writes", "http", "shards16"],
-  ...["command", "indexed", "index-page", "checkoutx32-workers", "callbackx32"],
+  ...["read100", "read95", "read95x32", "read50x32", "write", "writex32", "shards16"],
+  ...["request", "requestx32", "command", "indexed", "checkoutx32", "callbackx32"],
+  ...["sessions", "cache-miss", "jobs", "index-page", "document-change"],
 ];
 const EXTENT = ["--quick", "--no-peers"];
 

@@ -7,6 +7,7 @@ import { join } from "node:path";
 
 /** Pinned versions of the peers' packages. */
 const PACKAGES = {
+  bullmq: "6.9.14",
   etcd3: "1.1.2",
   ioredis: "6.2.0",
 };

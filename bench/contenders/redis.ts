@@ -106,28 +106,27 @@ export async function startReplicatedRedis(
 
 /**
  * Waits for both replicas, and returns a function that runs a write followed by `WAIT 1`. `WAIT`
- * blocks the connection, so the writes that arrive meanwhile share the next pipeline and its `WAIT`.
+ * blocks its connection, so the writes of one turn share a pipeline on the next idle one.
  */
 export async function replicatedWriter(
-  client: RedisClient,
+  clients: readonly RedisClient[],
 ): Promise<(command: Command) => Promise<unknown>> {
-  await client.set("first", "");
-  if ((await client.wait(2, 6 * WAIT_MS_MAX)) < 2) {
+  await clients[0]?.set("first", "");
+  if ((await clients[0]?.wait(2, 6 * WAIT_MS_MAX)) !== 2) {
     throw new Error("timed out waiting for the Redis replicas");
   }
-  const queue: PendingWrite[] = [];
-  let isFlushing = false;
+  const [idle, queue]: [RedisClient[], PendingWrite[]] = [[...clients], []];
   const flush = async () => {
-    isFlushing = true;
-    for (await nextTurn(); queue.length > 0; await nextTurn()) {
-      await writeBatch(client, queue.splice(0));
-    }
-    isFlushing = false;
+    await nextTurn();
+    const client = queue.length > 0 ? idle.pop() : undefined;
+    if (client === undefined) return;
+    await writeBatch(client, queue.splice(0));
+    idle.push(client);
+    void flush();
   };
   return (command) =>
     new Promise((resolve, reject) => {
-      queue.push({ command, resolve, reject });
-      if (!isFlushing) void flush();
+      if (queue.push({ command, resolve, reject }) === 1) void flush();
     });
 }
 
@@ -163,7 +162,7 @@ export async function redisWait(peers: Peers, directory: string): Promise<Conten
     await Promise.all(servers.map((server) => server.stop()));
   };
   try {
-    const write = await replicatedWriter(client);
+    const write = await replicatedWriter([client]);
     const contender: Contender = {
       name: "Redis WAIT 1",
       role: "peer",

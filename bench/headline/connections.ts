@@ -22,6 +22,8 @@ import { REQUEST_KEYSPACES, raftKvSite, redisSite, type Site } from "./requests.
 import { type DataSet, PROCESSES } from "./scenarios.ts";
 
 const STARTUP_TIMEOUT_MS = 90_000;
+/** With one connection, a write would first wait for the `WAIT` of the writes before it. */
+const REDIS_WRITERS = 4;
 
 export type Endpoint =
   | { readonly kind: "members" | "shared"; readonly options: NodeOptions }
@@ -195,7 +197,10 @@ async function waitUntilSettled(
 /** `WAIT` blocks its connection, so reads get a connection of their own. */
 async function openRedis(packages: PackageLoader, host: string, port: number): Promise<Connection> {
   const reader = await connectRedis(packages, port, { host });
-  const write = await replicatedWriter(await connectRedis(packages, port, { host }));
+  const writers = Array.from({ length: REDIS_WRITERS }, () =>
+    connectRedis(packages, port, { host }),
+  );
+  const write = await replicatedWriter(await Promise.all(writers));
   const load = async (script: string) => String(await reader.script("LOAD", script));
   const redis: Redis = { reader, write, load, address: { host, port }, packages };
   const openIndexed = async (): Promise<Quotas> => {

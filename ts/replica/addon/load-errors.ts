@@ -86,7 +86,7 @@ const MISSING_REMEDY = [
 
 const GLIBC_REMEDY = [
   "  Use a newer distribution or base image, or build raft-kv from source on this system.",
-  "  See docs/reference/platforms.md in raft-kv for details.",
+  '  See "Supported platforms" in docs/guide/getting-started.md of raft-kv for details.',
 ];
 
 const REJECTED_REMEDY = [
