@@ -1,7 +1,7 @@
 /** The memory and disk that a store takes on one node, with its keys in memory and evicted. */
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { usedBytes } from "../disk.ts";
+import { usedBytes, warm } from "../disk.ts";
 import { numberText, table, timeText } from "../headline/markdown.ts";
 import { VALUE_BYTES } from "../key-load.ts";
 import { Member, startWithStore } from "../member-process.ts";
@@ -11,7 +11,7 @@ import type { Extent, Workload } from "../suite.ts";
 /** The `memory` option, and the keys as a multiple of the extent's. */
 const LAYOUTS = [
   { memory: "2 GiB", scale: 1 },
-  { memory: "256 MiB", scale: 5 },
+  { memory: "128 MiB", scale: 3 },
 ] as const;
 /** Time for the snapshots and compactions of the load to finish. */
 const SETTLE_MS = { full: 10_000, quick: 2000, tiny: 0 } as const;
@@ -32,6 +32,7 @@ async function measure(
     await member.call("fill", keys);
     await sleep(SETTLE_MS[extent.name]);
     const used = await member.call("memory", null);
+    await warm(join(dataDir, "snapshots"));
     const { p50, p99 } = await member.call("read", { keys, seconds: READ_SECONDS[extent.name] });
     await member.kill();
     const [disk, snapshots] = [usedBytes(dataDir), usedBytes(join(dataDir, "snapshots"))];

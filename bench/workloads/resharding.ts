@@ -46,7 +46,7 @@ async function measure(
   };
   const lastShard = async () => (await kv.shards(STORE)).at(-1)?.name ?? "";
   for (let repeat = 0; repeat < repeats; repeat++) {
-    await sample("No change", () => sleep(AFTER_MS[name]));
+    await sample("A pause without a change", () => sleep(AFTER_MS[name]));
     await sample("A split", async () => fleet.admin.split(await lastShard()));
     await sample("The merge that undoes it", async () => fleet.admin.merge(await lastShard()));
   }

@@ -23,7 +23,8 @@ async function runEach(operation: (turn: number) => Promise<unknown>, seconds: n
   for (const callers of CALLERS) await runClients(callers, seconds, operation);
 }
 
-const evictedKeys: Step = async ({ fleet, kv }, { keys, seconds }) => {
+const evictedKeys: Step = async ({ fleet, kv }, extent) => {
+  const [keys, seconds] = [Math.ceil(extent.keys / 5), extent.seconds];
   const store = await openStore({ kv, name: "evicted", policy: { maxShards: 2 } });
   await fillKeys(store, keys, EVICTED_VALUE_BYTES);
   await runEach((turn) => store.get(keyAt((turn * 7919) % keys)), seconds);
