@@ -1,8 +1,8 @@
 /** Tells a process's workers which of their jobs have been cancelled or recalled. */
 import { pause } from "../../base/flow/deadline.ts";
-import { RaftKVError } from "../../node/core-api.ts";
+import { isTerminal } from "../part.ts";
 import { CANCELLED_KEY, type Summary } from "./archive/keys.ts";
-import { type QueueConnection, TERMINAL_CODES } from "./connection.ts";
+import type { QueueConnection } from "./connection.ts";
 import type { CancelledJobs } from "./ended-jobs.ts";
 
 /** Receives cancelled deliveries, also those of other workers and some more than once. */
@@ -90,7 +90,7 @@ export class Cancellations {
         version = versionOf(await keyspace.waitInBackground(CANCELLED_KEY, "summary", wait));
         this.check();
       } catch (error) {
-        if (error instanceof RaftKVError && TERMINAL_CODES.has(error.code)) return;
+        if (isTerminal(error)) return;
         await pause(RETRY_MS, signal, true);
       }
     }

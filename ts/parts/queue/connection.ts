@@ -6,6 +6,7 @@ import {
   RaftKVError,
   type RaftKVFunctions,
 } from "../../node/core-api.ts";
+import { isRefusal, transact } from "../part.ts";
 import { HEAD_KEY, OUTDATED, type QueueKey } from "./archive/keys.ts";
 import type { HeadView, ViewRequest } from "./head-queries.ts";
 import {
@@ -32,14 +33,6 @@ export interface KeyRange {
   readonly limit: number;
   readonly query?: QueueQuery;
 }
-
-/** Error codes after which no further call can succeed. */
-export const TERMINAL_CODES: ReadonlySet<string> = new Set([
-  "ACCESS_DENIED",
-  "CLOSED",
-  "NOT_ACTIVE",
-  "NO_SUCH_KEYSPACE",
-]);
 
 /** The pause after a failure to pack. */
 const PACKING_RETRY_MS = 1_000;
@@ -114,19 +107,11 @@ export class QueueConnection {
   }
 
   /** Commits commands atomically. Returns `false` if they were based on an outdated read. */
-  async transact(commands: readonly (readonly [QueueKey, QueueCommand])[]): Promise<boolean> {
-    const operation = this.kv.atomic();
-    // An unavailable archive shard must not hold up this process's commands on the head.
-    operation.keepsCallOrder = false;
-    for (const [key, command] of commands) operation.command(this.keyspace, key, command);
-    try {
-      await operation.commit();
-      return true;
-    } catch (error) {
-      if (!(error instanceof RaftKVError)) throw error;
-      const isOutdated = error.code === "COMMAND_FAILED" && error.message.includes(OUTDATED);
-      if (isOutdated || error.code === "CONFLICT") return false;
-      throw error;
-    }
+  transact(commands: readonly (readonly [QueueKey, QueueCommand])[]): Promise<boolean> {
+    return transact(this.kv, this.keyspace, commands, isOutdated);
   }
+}
+
+function isOutdated(error: unknown): boolean {
+  return isRefusal(error, OUTDATED) || (error instanceof RaftKVError && error.code === "CONFLICT");
 }

@@ -5,9 +5,9 @@ import { randomUUID } from "node:crypto";
 import { EventEmitter } from "node:events";
 import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
+import { isTerminal } from "../part.ts";
 import { retryDelay } from "./backoff.ts";
 import type { Cancellations } from "./cancellations.ts";
-import { TERMINAL_CODES } from "./connection.ts";
 import type { Delivery } from "./ended-jobs.ts";
 import {
   describeFailure,
@@ -526,7 +526,7 @@ export class QueueWorker<Data = unknown>
     const isExpected =
       this.isStopped || this.isNodeClosing || code === "CLOSED" || code === "NOT_ACTIVE";
     if (!isExpected) this.events.error(error);
-    if (!TERMINAL_CODES.has(code)) return RETRY_MS;
+    if (!isTerminal(error)) return RETRY_MS;
     this.end();
     return -1;
   }

@@ -1,13 +1,14 @@
 /** The calls that a process makes on a keyspace of streams. */
 
 import { callError } from "../../calls/call.ts";
-import {
-  type Keyspace,
-  type KeyspaceIndex,
-  type ListEntry,
+import type {
+  Keyspace,
+  KeyspaceIndex,
+  ListEntry,
   RaftKVError,
-  type RaftKVFunctions,
+  RaftKVFunctions,
 } from "../../node/core-api.ts";
+import { isRefusal, transact } from "../part.ts";
 import { DUE, OUTDATED } from "./head.ts";
 import {
   HEAD_PREFIX,
@@ -30,14 +31,6 @@ export type Write = readonly [key: StreamsKey, command: StreamsCommand];
 export type DueRange =
   { readonly prefix: [string] } | { readonly start: [string]; readonly end: [string] };
 
-/** Error codes after which no further call can succeed. */
-const TERMINAL_CODES: ReadonlySet<string> = new Set([
-  "CLOSED",
-  "NOT_ACTIVE",
-  "NO_SUCH_KEYSPACE",
-  "ACCESS_DENIED",
-]);
-
 /** New streams that get their cursors in one step. */
 const ENROLLED_STREAMS_MAX = 500;
 
@@ -52,16 +45,6 @@ export function streamOf(head: HeadKey): string {
 /** The streams in which a consumer has unprocessed entries, in the order of their `readyAt`. */
 export function dueFor(id: string): DueRange {
   return { start: [DUE.consumer(id)], end: [DUE.consumer(id) + END] };
-}
-
-export function isTerminal(error: unknown): boolean {
-  return error instanceof RaftKVError && TERMINAL_CODES.has(error.code);
-}
-
-/** Whether the module has refused a call with this message. */
-export function isRefusal(error: unknown, message: string): boolean {
-  if (!(error instanceof RaftKVError)) return false;
-  return ["COMMAND_FAILED", "QUERY_FAILED"].includes(error.code) && error.message.includes(message);
 }
 
 export function isRestoring(error: unknown): boolean {
@@ -139,17 +122,9 @@ export class StreamsConnection {
   }
 
   /** Commits commands atomically. Returns `false` if the module has refused one as `outdated`. */
-  async transact(writes: readonly Write[], outdated: string = OUTDATED): Promise<boolean> {
-    const operation = this.kv.atomic();
-    // An unavailable shard of a segment must not hold up this process's appends.
-    operation.keepsCallOrder = false;
-    for (const [key, command] of writes) operation.command(this.keyspace, key, command);
-    try {
-      await operation.commit();
-      return true;
-    } catch (error) {
-      return isRefusal(error, outdated) ? false : this.rethrow(error);
-    }
+  transact(writes: readonly Write[], outdated: string = OUTDATED): Promise<boolean> {
+    const isOutdated = (error: unknown) => isRefusal(error, outdated);
+    return transact(this.kv, this.keyspace, writes, isOutdated).catch(this.rethrow);
   }
 
   /** Applies the roster to all heads, unless that has been done. Each process may repeat it. */

@@ -3,12 +3,12 @@ import { pause } from "../../base/flow/deadline.ts";
 import { readAll } from "../../base/flow/read-all.ts";
 import { TIME_MS_MAX } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
+import { isTerminal } from "../part.ts";
 import { firstNumberOf } from "./blocks.ts";
 import {
   type DueRange,
   headKey,
   isRestoring,
-  isTerminal,
   type StreamsConnection,
   streamOf,
   type Write,

@@ -6,13 +6,8 @@
 
 import { pause } from "../../../base/flow/deadline.ts";
 import { readAll } from "../../../base/flow/read-all.ts";
-import { RaftKVError } from "../../../node/core-api.ts";
-import {
-  type QueueConnection,
-  READS_IN_FLIGHT_MAX,
-  TERMINAL_CODES,
-  type Transactor,
-} from "../connection.ts";
+import { isTerminal } from "../../part.ts";
+import { type QueueConnection, READS_IN_FLIGHT_MAX, type Transactor } from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
 import { type NewJob, unpackJob } from "../job.ts";
 import { bytesOf } from "../record.ts";
@@ -338,10 +333,6 @@ export class Inbox {
     left.splice(0, first.length);
     return true;
   }
-}
-
-function isTerminal(error: unknown): boolean {
-  return error instanceof RaftKVError && TERMINAL_CODES.has(error.code);
 }
 
 /** Takes up to `SORTED_MAX` entries, and sorts them by time and sequence. */
