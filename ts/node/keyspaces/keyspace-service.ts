@@ -236,10 +236,8 @@ export class KeyspaceService extends KeyspaceAccess {
   }
 
   async addIndexes(name: string, indexes: readonly IndexDefinition[]): Promise<void> {
-    const { builtIn } = this.requireEntry(name).settings;
-    const kind = builtIn?.kind ?? "store";
-    const own = this.keyspaces.builtIns.find(builtIn)?.indexes ?? {};
-    if (kind !== "store" && !indexes.every((it) => Object.hasOwn(own, it.name))) {
+    const kind = this.requireEntry(name).settings.builtIn?.kind ?? "store";
+    if (kind !== "store" && !indexes.every((it) => this.isIndexOfPart(name, it.name))) {
       const message = `keyspace ${name} belongs to the part ${kind}, whose values are internal. Only stores and your own modules can have indexes`;
       throw new RaftKVError("INVALID_OPTION", message, { keyspace: name });
     }
@@ -258,13 +256,18 @@ export class KeyspaceService extends KeyspaceAccess {
     const keyspace = this.requireEntry(name);
     const number = findIndex(keyspace, index)?.number;
     if (number === undefined) throw noSuchIndex(keyspace, index);
-    const { builtIn } = keyspace.settings;
-    if (Object.hasOwn(this.keyspaces.builtIns.find(builtIn)?.indexes ?? {}, index)) {
-      const message = `keyspace ${name} belongs to the part ${builtIn?.kind}, which needs the index ${index}`;
+    if (this.isIndexOfPart(name, index)) {
+      const message = `keyspace ${name} belongs to the part ${keyspace.settings.builtIn?.kind}, which needs the index ${index}`;
       throw new RaftKVError("INVALID_ARGUMENT", message, { keyspace: name });
     }
     await this.directory({ type: "dropIndex", name, number });
     await this.keyspaces.sync.spread();
+  }
+
+  /** Whether the part that owns a keyspace declares this index itself. */
+  private isIndexOfPart(name: string, index: string): boolean {
+    const { builtIn } = this.requireEntry(name).settings;
+    return Object.hasOwn(this.keyspaces.builtIns.find(builtIn)?.indexes ?? {}, index);
   }
 
   /** Waits until a new keyspace serves and has its initial shards. */

@@ -24,8 +24,7 @@ export class NodeReporterPorts implements ReporterPorts {
     this.reported = new ReportedLoad((group, role) => {
       const { leading, machine } = core.host.replica(group) ?? {};
       if (!leading || !(machine instanceof NativeShard)) return undefined;
-      const isAllowed = role === undefined || may(role, "read", machine.keyspace);
-      return isAllowed ? machine.loadPerQueryToMissingKey : undefined;
+      return may(role, "read", machine.keyspace) ? machine.loadPerQueryToMissingKey : undefined;
     });
     const take: RpcHandler = (report, { role }) => {
       this.reported.add(report, ports.elapsed(), role);
