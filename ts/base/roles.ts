@@ -25,14 +25,9 @@ export function checkRight(role: Role | undefined, right: Right, keyspace: strin
     throw deniedError(denialText(role.name, right, keyspace));
 }
 
-/** Explains a missing right. Clients of any version parse its start, so that is permanent. */
+/** Explains a missing right. Its start is permanent: a refusal has no field for the keyspace. */
 export function denialText(role: string, right: Right, keyspace: string): string {
   return `the role ${role} may not ${right} keyspace ${keyspace}: add it to roles.${role}.${right} on every member, or use another secret`;
-}
-
-/** Recognizes a `denialText`. */
-export function isDenialText(message: string): boolean {
-  return DENIAL.test(message);
 }
 
 /** The error for a `denialText`. */

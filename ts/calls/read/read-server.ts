@@ -12,7 +12,7 @@ import {
   READ_WEIGHT_MIN,
   READ_WEIGHT_PER_MS,
 } from "../../base/limits.ts";
-import { may, type Role } from "../../base/roles.ts";
+import { denialText, may, type Role } from "../../base/roles.ts";
 import type { LocalReplicas } from "../../replica/host/host.ts";
 import type { Replica } from "../../replica/host/replica.ts";
 import {
@@ -23,7 +23,6 @@ import {
 } from "../../replica/machine/machine.ts";
 import { packAnswer } from "../../replica/machine/result.ts";
 import { isShard } from "../../shard/protocol/hosted-shard.ts";
-import { readDenied } from "../../shard/protocol/refusals.ts";
 import { isRecordOf, TRANSACTION_IDS_KEYSPACE } from "../../shard/protocol/transaction-record.ts";
 import { overloadError } from "../call.ts";
 import { READ_KIND, type WireAnswer, type WireRead } from "./read-rpc.ts";
@@ -125,7 +124,8 @@ function denialOf(
     const { type, key, waiting } = decodeValue(request) as Record<string, unknown>;
     if (type === "answer" && waiting === undefined && isRecordOf(role.name, key)) return;
   }
-  return [0, packAnswer(readDenied(role, shard.keyspace))];
+  const message = denialText(role.name, "read", shard.keyspace);
+  return [0, packAnswer(new Refusal("ACCESS_DENIED", message))];
 }
 
 function answerRead(

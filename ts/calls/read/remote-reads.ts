@@ -4,8 +4,7 @@ import { type CallClock, ENDED, within } from "../../base/flow/deadline.ts";
 import { LEADER_HINTS_MAX } from "../../base/limits.ts";
 import { deniedError } from "../../base/roles.ts";
 import type { Host } from "../../replica/host/host.ts";
-import type { Result } from "../../replica/machine/machine.ts";
-import { isReadDenied } from "../../shard/protocol/refusals.ts";
+import { Refusal, type Result } from "../../replica/machine/machine.ts";
 import { type CallSettings, type CallTarget, callError, overloadError } from "../call.ts";
 import {
   READ_KIND,
@@ -125,7 +124,9 @@ export class RemoteReads {
         const answer = await within(asking, undefined, call.signal);
         if (answer === ENDED) return miss;
         if (typeof answer === "object" && "result" in answer) {
-          if (isReadDenied(answer.result)) throw deniedError(answer.result.message);
+          const { result } = answer;
+          if (result instanceof Refusal && result.code === "ACCESS_DENIED")
+            throw deniedError(result.message);
           this.hints.remember(group, node);
           if (attempts !== undefined) attempts.answeredBy = node;
           return answer;

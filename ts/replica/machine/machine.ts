@@ -69,6 +69,7 @@ export class Refusal {
  * - `BAD_STAMP`: the eviction fence refused this attempt. Resend with a new stamp, but only if no
  *   earlier attempt can have been applied.
  * - `REJECTED`: the command is invalid in the machine's current state. Final.
+ * - `ACCESS_DENIED`: the caller's role may not read the shard. Final, and never logged.
  */
 export type RefusalCode =
   | "COMMAND_FAILED"
@@ -79,7 +80,8 @@ export type RefusalCode =
   | "NOT_YET"
   | "STALE"
   | "BAD_STAMP"
-  | "REJECTED";
+  | "REJECTED"
+  | "ACCESS_DENIED";
 
 /** An object result, encoded so that the caller, the sessions and the state never share it. */
 export class EncodedResult {

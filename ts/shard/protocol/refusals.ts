@@ -1,5 +1,4 @@
 /** Refusals that are recognized by their message. The texts must not change between versions. */
-import { denialText, isDenialText, type Role } from "../../base/roles.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { describeThrown } from "../module/describe.ts";
 
@@ -26,16 +25,6 @@ export function clearDenied(reason: string): Refusal {
 /** Recognizes the refusal of `clearDenied`. */
 export function isClearDenied({ code, message }: Refusal): boolean {
   return code === "REJECTED" && message.startsWith(CLEAR_DENIED_PREFIX);
-}
-
-/** The refusal for a read outside the caller's role. */
-export function readDenied({ name }: Role, keyspace: string): Refusal {
-  return new Refusal("REJECTED", denialText(name, "read", keyspace));
-}
-
-/** Recognizes the refusal of `readDenied`. */
-export function isReadDenied(result: unknown): result is Refusal {
-  return result instanceof Refusal && result.code === "REJECTED" && isDenialText(result.message);
 }
 
 const IDS_FULL_PREFIX = "the shard has no room for another id";
