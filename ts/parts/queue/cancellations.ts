@@ -1,6 +1,6 @@
 /** Tells a process's workers which of their jobs have been cancelled or recalled. */
 import { pause } from "../../base/flow/deadline.ts";
-import { isTerminal } from "../part.ts";
+import { isTerminal } from "../part-calls.ts";
 import { CANCELLED_KEY, type Summary } from "./archive/keys.ts";
 import type { QueueConnection } from "./connection.ts";
 import type { CancelledJobs } from "./ended-jobs.ts";

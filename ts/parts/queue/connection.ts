@@ -6,7 +6,7 @@ import {
   RaftKVError,
   type RaftKVFunctions,
 } from "../../node/core-api.ts";
-import { isRefusal, transact } from "../part.ts";
+import { isRefusal, transact } from "../part-calls.ts";
 import { HEAD_KEY, OUTDATED, type QueueKey } from "./archive/keys.ts";
 import type { HeadView, ViewRequest } from "./head-queries.ts";
 import {

@@ -5,7 +5,7 @@ import { randomUUID } from "node:crypto";
 import { EventEmitter } from "node:events";
 import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { type DelayCloseOptions, RaftKVError } from "../../node/core-api.ts";
-import { isTerminal } from "../part.ts";
+import { isTerminal } from "../part-calls.ts";
 import { retryDelay } from "./backoff.ts";
 import type { Cancellations } from "./cancellations.ts";
 import type { Delivery } from "./ended-jobs.ts";

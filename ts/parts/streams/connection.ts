@@ -8,7 +8,7 @@ import type {
   RaftKVError,
   RaftKVFunctions,
 } from "../../node/core-api.ts";
-import { isRefusal, transact } from "../part.ts";
+import { isRefusal, transact } from "../part-calls.ts";
 import { DUE, OUTDATED } from "./head.ts";
 import {
   HEAD_PREFIX,

@@ -6,7 +6,7 @@ import { checkLease, checkOptions, invalidOption, optionError } from "../../base
 import { CLEANUP, guardArguments } from "../../calls/argument-guards.ts";
 import { LogRateLimiter } from "../../config/logging/rate-limit.ts";
 import { RaftKVError } from "../../node/core-api.ts";
-import { isTerminal } from "../part.ts";
+import { isTerminal } from "../part-calls.ts";
 import type { StreamRecord } from "./blocks.ts";
 import { dueFor, isRestoring, type StreamsConnection, streamOf } from "./connection.ts";
 import { type CursorView, SETTINGS_KEY } from "./module.ts";

@@ -3,7 +3,7 @@ import { pause } from "../../base/flow/deadline.ts";
 import { readAll } from "../../base/flow/read-all.ts";
 import { TIME_MS_MAX } from "../../base/validation.ts";
 import { RaftKVError } from "../../node/core-api.ts";
-import { isTerminal } from "../part.ts";
+import { isTerminal } from "../part-calls.ts";
 import { firstNumberOf } from "./blocks.ts";
 import {
   type DueRange,

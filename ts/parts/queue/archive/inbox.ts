@@ -6,7 +6,7 @@
 
 import { pause } from "../../../base/flow/deadline.ts";
 import { readAll } from "../../../base/flow/read-all.ts";
-import { isTerminal } from "../../part.ts";
+import { isTerminal } from "../../part-calls.ts";
 import { type QueueConnection, READS_IN_FLIGHT_MAX, type Transactor } from "../connection.ts";
 import { COUNTED_MAX } from "../head-queries.ts";
 import { type NewJob, unpackJob } from "../job.ts";
