@@ -63,7 +63,7 @@ export class KeyspaceUpgrades {
     const { core } = this;
     const module = this.moduleOf(keyspace);
     // The member of a shared node announces the module that it runs.
-    if (isClientNode(core.nodeId)) return [module];
+    if (isClientNode(core.nodeId) || core.sharedMember !== undefined) return [module];
     const modules = { current: [...core.modules], previous: core.previousModules };
     const token = randomBytes(6).toString("hex");
     const marker = nextMarker(modules, module, opened.modelUpgrade?.id ?? NO_UPGRADE, token);
