@@ -108,7 +108,8 @@ export async function bundlePrograms() {
   for (const entry of Object.keys(ENTRIES)) writeReexports(entry);
   await bundleAdapters();
   for (const [output, source] of Object.entries(PROGRAMS)) {
-    if (existsSync(join(ROOT, source))) await bundleProgram(source, output);
+    // `serve` must run the copy of the library that its module file imports.
+    await bundleProgram(source, output, { external: ["raft-kv"] });
   }
   await bundlePage();
   await writeTemplates(join(DIST, "init.json"));
