@@ -25,7 +25,7 @@ use crate::limits::REQUEST_WAIT;
 use crate::network::Links;
 use crate::raft::{Applied, Callback, Commands, TypeConfig};
 use crate::statistics::Counters;
-use crate::world::{InjectedBugs, spawn};
+use crate::world::{InjectedBugs, World, spawn};
 
 /// Poll interval for groups blocked by disk backpressure or a hold.
 const DISK_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -50,6 +50,7 @@ pub(crate) struct Proposer {
     /// How far a test's clock is ahead of the system's.
     pub(crate) test_clock_offset_ms: AtomicU64,
     pub(super) injected_bugs: InjectedBugs,
+    pub(super) world: World,
     pub(super) pacer: Mutex<Pacer<Source>>,
     listed: Mutex<Vec<Destination>>,
     /// The groups that want a snapshot.
@@ -67,7 +68,7 @@ impl Proposer {
         events: Arc<EventQueue>,
         counters: Arc<Counters>,
         links: Arc<Links>,
-        injected_bugs: InjectedBugs,
+        world: World,
     ) -> Self {
         Self {
             events,
@@ -77,7 +78,8 @@ impl Proposer {
             flights: ClosedInFlight::default(),
             runs: PendingReplies::default(),
             test_clock_offset_ms: AtomicU64::new(0),
-            injected_bugs,
+            injected_bugs: world.injected_bugs(),
+            world,
             pacer: Mutex::new(Pacer::new()),
             listed: Mutex::default(),
             snapshots: Mutex::default(),

@@ -12,7 +12,6 @@ use crate::commands::sources::{Source, Writer};
 use crate::entries::{PacedEntry, Pacer};
 use crate::groups::{Destination, Endpoint};
 use crate::host::Event;
-use crate::world::busy_time;
 
 /// This many commands outweigh the cost of an entry, so they never wait. Holding them would leave the
 /// host idle while the entry before them commits, and the engine idle while it runs the next ones.
@@ -50,13 +49,14 @@ impl Proposer {
             Instant::now(),
             (&source, &mut endpoint.pace.lock()),
             writes,
-            busy_time,
+            || self.world.busy_time(),
         )
     }
 
     /// Ends an entry. Must precede its replies, so that the next round can wait for their callers.
     pub(super) fn end_entry(&self, endpoint: &Endpoint, entry: PacedEntry) {
-        self.pace(|pacer, now| pacer.ended(now, &mut endpoint.pace.lock(), entry));
+        let round_trip = endpoint.group.replica.round_trip();
+        self.pace(|pacer, now| pacer.ended(now, &mut endpoint.pace.lock(), entry, round_trip));
     }
 
     /// Wakes the task if its timer is now too late. The task releases a round only after the events

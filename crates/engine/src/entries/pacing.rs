@@ -3,10 +3,13 @@
 //! An entry costs as much CPU time as dozens of writes, so the shards propose together, in *rounds*
 //! whose entries share their messages and disk syncs. The rule weighs the *cost* of an entry, which
 //! is the engine thread's time for it, against the commit latency. While commits are bound by a disk
-//! or the network, rounds overlap, a few costs apart. While they are bound by CPU time, a round
-//! waits for the previous one, and then *gathers*: it waits for the callers who were just answered.
-//! They would otherwise form two groups that take turns, at twice the cost. Gathering stops for a
-//! while if callers do not return promptly, or if writes arrive just as fast without replies.
+//! or the network, rounds overlap. While they are bound by CPU time, a round waits for the previous
+//! one, and then *gathers*: it waits for the callers who were just answered. They would otherwise
+//! form two groups that take turns, at twice the cost. Gathering stops for a while if callers do
+//! not return promptly, or if writes arrive just as fast without replies.
+//!
+//! Waiting only saves CPU time, so it also depends on the *load*, which is the share of the time in
+//! which the engine's thread is busy. Nothing waits on an idle engine.
 //!
 //! An entry counts only during its round, so a shard without a quorum delays the others once.
 
@@ -21,7 +24,10 @@ const WAIT_MAX: Duration = Duration::from_millis(10);
 const WAIT_LATENCIES_MAX: u32 = 4;
 /// A commit is worth waiting for if it takes at most this many times the cost of its round.
 const QUICK_COMMIT_COSTS: u32 = 8;
-/// The spacing of overlapping rounds, in costs per entry.
+/// Below this load, the engine is idle. Waiting for commits lowers the load, but not this far.
+const IDLE_LOAD: f64 = 0.1;
+/// The spacing of overlapping rounds, in costs per entry. It applies only above the load that it
+/// would result in.
 const SPACING_COSTS: u32 = 2;
 /// Timers cannot wait for less than this.
 const TIMER_MIN: Duration = Duration::from_micros(500);
@@ -31,8 +37,9 @@ const OVERLAP_LATENCY_DIVISOR: u32 = 8;
 /// Beyond the upper bound, the engine's time went into something else, such as reads.
 const COST_MIN: Duration = Duration::from_micros(100);
 const COST_MAX: Duration = Duration::from_millis(1);
-/// The cost is averaged over at least this many entries.
-const COST_SAMPLE_ENTRIES: u32 = 32;
+/// The cost and the load are averaged over this many entries, or fewer if they take this long.
+const SAMPLE_ENTRIES: u32 = 32;
+const SAMPLE_TIME: Duration = Duration::from_millis(100);
 /// A shard's commit latency rises by at most this much per entry, to ignore outliers.
 const LATENCY_STEP_MAX: Duration = Duration::from_millis(1);
 
@@ -89,6 +96,8 @@ impl Trial {
 pub(crate) struct Pace {
     /// Its recent commit latency.
     latency: Duration,
+    /// The network's share of that.
+    round_trip: Duration,
     /// The round of its last entry.
     round: Option<u64>,
 }
@@ -119,8 +128,9 @@ struct LatestRound {
 #[derive(Debug)]
 pub(crate) struct Pacer<Source> {
     cost: Duration,
-    /// The engine's busy time when the cost was last measured, and the entries since.
-    sample: (Option<Duration>, u32),
+    load: f64,
+    /// When those two were last measured, with the engine's busy time then, and the entries since.
+    sample: (Option<(Instant, Duration)>, u32),
     round: LatestRound,
     /// The sources that wait for the next round, each with its number of writes, and their sum.
     waiting: BTreeMap<Source, usize>,
@@ -138,6 +148,7 @@ impl<Source: Ord> Pacer<Source> {
     pub(crate) fn new() -> Self {
         Self {
             cost: COST_MIN,
+            load: 0.0,
             sample: (None, 0),
             round: LatestRound::default(),
             waiting: BTreeMap::new(),
@@ -174,27 +185,34 @@ impl<Source: Ord> Pacer<Source> {
         (self.gathering).take_if(|it| self.waiting.is_empty() && now >= it.since + GATHER_MAX);
         self.queued += writes;
         self.queued -= self.waiting.insert(source, writes).unwrap_or(0);
-        let until = self.wait_for(now, pace.latency).unwrap_or(now);
+        let until = self.wait_for(now, pace).unwrap_or(now);
         self.deadline = Some(self.deadline.map_or(until, |at| at.min(until)));
         self.waiting.len() == 1 && self.take_due(now).count() == 1
     }
 
-    /// The time until which a shard with this commit latency would wait.
-    fn wait_for(&self, now: Instant, latency: Duration) -> Option<Instant> {
+    /// The time until which a shard would wait.
+    fn wait_for(&self, now: Instant, pace: Pace) -> Option<Instant> {
+        let latency = pace.latency;
         if self.round.entries_in_flight == 0 {
             let gathering = self.gathering.filter(|it| self.queued < it.target)?;
             return Some(gathering.since + (latency * GATHER_LATENCIES_MAX).min(GATHER_MAX));
         }
         let given_up = self.round.proposed_at? + (latency * WAIT_LATENCIES_MAX).min(WAIT_MAX);
-        if self.is_cpu_bound(latency) {
+        if self.is_cpu_bound(pace) {
             return Some(given_up);
+        }
+        if self.load * f64::from(SPACING_COSTS) < 1.0 {
+            return None;
         }
         Some(given_up.min(self.round.overlaps_at?)).filter(|it| *it >= now + TIMER_MIN)
     }
 
-    fn is_cpu_bound(&self, latency: Duration) -> bool {
+    /// The latency alone cannot tell a busy machine from a short network delay.
+    fn is_cpu_bound(&self, pace: Pace) -> bool {
         let round_cost = self.cost.saturating_mul(self.round.entries);
-        latency <= round_cost.saturating_mul(QUICK_COMMIT_COSTS).min(WAIT_MAX)
+        self.load >= IDLE_LOAD
+            && pace.round_trip <= round_cost
+            && pace.latency <= round_cost.saturating_mul(QUICK_COMMIT_COSTS).min(WAIT_MAX)
     }
 
     /// Begins the next round if it is due, and returns the sources that must propose now.
@@ -249,7 +267,7 @@ impl<Source: Ord> Pacer<Source> {
             self.gathering = None;
             self.begin_round(false);
         }
-        self.measure(busy_time);
+        self.measure(now, busy_time);
         let round = &mut self.round;
         round.entries = round.entries.saturating_add(1);
         round.writes += writes;
@@ -266,21 +284,33 @@ impl<Source: Ord> Pacer<Source> {
         }
     }
 
-    fn measure(&mut self, busy_time: impl FnOnce() -> Duration) {
+    fn measure(&mut self, now: Instant, busy_time: impl FnOnce() -> Duration) {
         let (before, entries) = &mut self.sample;
         *entries += 1;
-        if before.is_none() || *entries >= COST_SAMPLE_ENTRIES {
-            let busy = busy_time();
-            if let Some(before) = before {
-                self.cost = (busy.saturating_sub(*before) / *entries).clamp(COST_MIN, COST_MAX);
-            }
-            self.sample = (Some(busy), 0);
+        if before.is_some_and(|(at, _)| *entries < SAMPLE_ENTRIES && now < at + SAMPLE_TIME) {
+            return;
         }
+        let total = busy_time();
+        if let Some((at, total_before)) = *before {
+            let busy = total.saturating_sub(total_before);
+            self.cost = (busy / *entries).clamp(COST_MIN, COST_MAX);
+            self.load = busy.div_duration_f64((now - at).max(COST_MIN));
+        }
+        self.sample = (Some((now, total)), 0);
     }
 
-    /// Records that an entry was applied or has failed.
-    pub(crate) fn ended(&mut self, now: Instant, pace: &mut Pace, entry: PacedEntry) {
-        pace.latency = (now - entry.since).min(pace.latency + LATENCY_STEP_MAX);
+    /// Records that an entry was applied or has failed. `round_trip` is the network's.
+    pub(crate) fn ended(
+        &mut self,
+        now: Instant,
+        pace: &mut Pace,
+        entry: PacedEntry,
+        round_trip: Duration,
+    ) {
+        let latency = now - entry.since;
+        pace.latency = latency.min(pace.latency + LATENCY_STEP_MAX);
+        // A sole voter's commits do not wait for its learners.
+        pace.round_trip = round_trip * u32::from(round_trip <= latency);
         if entry.round != self.round.number {
             return;
         }
@@ -298,14 +328,14 @@ impl<Source: Ord> Pacer<Source> {
             self.end_trial();
         }
         let target = (3 * (self.round.writes + queued)).div_ceil(4);
-        let gathers = self.skipped_rounds == 0 && self.is_cpu_bound(pace.latency);
+        let gathers = self.skipped_rounds == 0 && self.is_cpu_bound(*pace);
         self.skipped_rounds = self.skipped_rounds.saturating_sub(1);
         self.gathering = (gathers && queued < target).then_some(Gathering {
             since: now,
             queued,
             target,
         });
-        let until = self.wait_for(now, pace.latency).unwrap_or(now);
+        let until = self.wait_for(now, *pace).unwrap_or(now);
         self.deadline = self.deadline.map(|_| until);
     }
 

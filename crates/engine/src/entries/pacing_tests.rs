@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 use super::*;
 
 const STEP: Duration = Duration::from_micros(50);
@@ -15,27 +18,30 @@ struct Node {
     pacer: Pacer<usize>,
     now: Instant,
     cost: Duration,
-    proposals: u32,
+    /// The engine's busy time so far.
+    busy_time: Duration,
+    round_trip: Duration,
     paces: Vec<Pace>,
 }
 
 impl Node {
-    /// A node that has measured this cost and these commit latencies, and has nothing in flight.
+    /// A busy node that has measured this cost and these commit latencies, with nothing in flight.
     fn new(cost: Duration, latencies: &[Duration]) -> Self {
         let pace = |latency: &Duration| Pace {
             latency: *latency,
-            round: None,
+            ..Pace::default()
         };
         let mut node = Self {
             pacer: Pacer::new(),
             now: Instant::now(),
             cost,
-            proposals: 0,
+            busy_time: Duration::ZERO,
+            round_trip: Duration::ZERO,
             paces: latencies.iter().map(pace).collect(),
         };
-        for _ in 0..=COST_SAMPLE_ENTRIES {
+        for _ in 0..=SAMPLE_ENTRIES {
             let entry = node.propose(0, 0);
-            node.pacer.ended(node.now, &mut Pace::default(), entry);
+            (node.pacer).ended(node.now, &mut Pace::default(), entry, Duration::ZERO);
         }
         node.now += WAIT_MAX;
         node
@@ -46,8 +52,8 @@ impl Node {
     }
 
     fn propose(&mut self, shard: usize, writes: usize) -> PacedEntry {
-        self.proposals += 1;
-        let busy_time = || self.cost * self.proposals;
+        self.busy_time += self.cost;
+        let busy_time = || self.busy_time;
         (self.pacer).proposed(
             self.now,
             (&shard, &mut self.paces[shard]),
@@ -57,7 +63,7 @@ impl Node {
     }
 
     fn end(&mut self, shard: usize, entry: PacedEntry) {
-        self.pacer.ended(self.now, &mut self.paces[shard], entry);
+        (self.pacer).ended(self.now, &mut self.paces[shard], entry, self.round_trip);
     }
 
     fn take_due(&mut self) -> Vec<usize> {
@@ -101,6 +107,64 @@ fn run(
     }
     let per_write = waited as f64 / writes as f64;
     (writes as f64 / f64::from(entries), STEP.mul_f64(per_write))
+}
+
+/// Runs one caller on the leader and one on each of two followers, who call again after up to
+/// `pause_max`. An entry costs 0.3 ms, other work takes 2% of the engine's time, and a commit takes a
+/// round trip and 0.4 ms. Returns each caller's slowest write in round trips, without the 0.4 ms.
+fn slowest_writes(round_trip: Duration, pause_max: Duration) -> [f64; 3] {
+    let (work, mut random) = (ms(0.4), StdRng::seed_from_u64(1));
+    let mut node = Node::new(ms(0.3), &[Duration::ZERO]);
+    node.round_trip = round_trip;
+    let hops = [Duration::ZERO, round_trip / 2, round_trip / 2];
+    let mut called_at = [node.now; 3];
+    let mut is_sent = [false; 3];
+    let mut in_flight: VecDeque<(PacedEntry, Vec<usize>)> = VecDeque::new();
+    let mut slowest = [0.0; 3];
+    // The node begins as a busy one.
+    let measured_from = node.now + 3 * SAMPLE_TIME;
+    while node.now < measured_from + Duration::from_secs(10) {
+        node.now += STEP;
+        node.busy_time += STEP / 50;
+        let now = node.now;
+        while let Some((entry, callers)) =
+            in_flight.pop_front_if(|(it, _)| it.since + round_trip + work <= now)
+        {
+            node.end(0, entry);
+            for caller in callers {
+                let answered_at = now + hops[caller];
+                if called_at[caller] >= measured_from {
+                    let took = answered_at - called_at[caller] - work;
+                    slowest[caller] = took.div_duration_f64(round_trip).max(slowest[caller]);
+                }
+                let pause = random.random_range(1..=pause_max.as_micros() / STEP.as_micros());
+                (called_at[caller], is_sent[caller]) = (answered_at + STEP * pause as u32, false);
+            }
+        }
+        let has_arrived = |it: &usize| !is_sent[*it] && called_at[*it] + hops[*it] <= now;
+        let queued: Vec<_> = (0..3).filter(has_arrived).collect();
+        if !queued.is_empty() && (node.admits(0, queued.len()) || node.take_due() == [0]) {
+            queued.iter().for_each(|it| is_sent[*it] = true);
+            in_flight.push_back((node.propose(0, queued.len()), queued));
+        }
+    }
+    slowest
+}
+
+#[test]
+fn one_caller_per_member_needs_one_round_trip_on_the_leader_and_two_elsewhere() {
+    for round_trip in [1.0, 5.0, 20.0].map(ms) {
+        let slowest = slowest_writes(round_trip, 2 * STEP);
+        assert_eq!(slowest, [1.0, 2.0, 2.0], "{round_trip:?}");
+    }
+}
+
+#[test]
+fn occasional_writes_never_wait_on_any_network() {
+    for round_trip in [0.1, 0.3, 1.0, 5.0, 20.0].map(ms) {
+        let slowest = slowest_writes(round_trip, ms(30.0));
+        assert_eq!(slowest, [1.0, 2.0, 2.0], "{round_trip:?}");
+    }
 }
 
 #[test]
@@ -192,6 +256,16 @@ fn the_wait_behind_an_entry_follows_cost_and_latency() {
         let until = node.pacer.deadline().unwrap_or(node.now);
         assert_eq!(until - node.now, wait, "{case}");
     }
+}
+
+#[test]
+fn a_sole_voter_waits_for_its_commits_however_distant_its_learners_are() {
+    let mut node = Node::new(ms(0.3), &[ms(1.0)]);
+    node.round_trip = ms(20.0);
+    let entry = node.propose(0, 32);
+    node.now += ms(1.0);
+    node.end(0, entry);
+    assert!(!node.admits(0, 1));
 }
 
 #[test]

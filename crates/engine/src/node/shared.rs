@@ -132,8 +132,8 @@ impl Shared {
         let counters = Arc::new(Counters::default());
         let (links, excluded) = Links::new();
         let links = Arc::new(links);
-        let bugs = options.world.injected_bugs();
-        let proposer = Proposer::new(events.clone(), counters.clone(), links.clone(), bugs);
+        let world = options.world.clone();
+        let proposer = Proposer::new(events.clone(), counters.clone(), links.clone(), world);
         let proposer = Arc::new(proposer);
         runtime.spawn(proposer.clone().run().with_subscriber(log.clone()));
         let election_timeout = Duration::from_millis(options.election_timeout_ms);

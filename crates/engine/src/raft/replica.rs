@@ -26,6 +26,7 @@ use crate::raft::listener::ReplicaListener;
 use crate::raft::members::{MemberLog, members_of};
 use crate::raft::replication::apply_lag::{AckThrottle, ApplyLag, Backlog};
 use crate::raft::replication::read_grants::ReadGrants;
+use crate::raft::replication::round_trip::RoundTrip;
 use crate::raft::shard_replica::ShardReplica;
 use crate::raft::shard_set::ShardSet;
 use crate::raft::snapshot::chain::{SnapshotChain, stored_meta};
@@ -67,6 +68,7 @@ pub(crate) struct Replica {
     pub(super) backlog: Backlog,
     pub(super) ack_throttle: AckThrottle,
     followers: Mutex<BTreeMap<u64, Follower>>,
+    pub(super) round_trip: Mutex<RoundTrip>,
     pub(crate) members: Mutex<MemberLog>,
     pub(crate) quiescence: QuiescenceState,
     pub(crate) snapshots: SnapshotTracker,
@@ -144,6 +146,7 @@ impl Replica {
             timing: ElectionTiming::new(parts.guarded_until, parts.election_timeout),
             apply_lag: Mutex::default(),
             followers: Mutex::default(),
+            round_trip: Mutex::default(),
             members: Mutex::default(),
             quiescence: QuiescenceState::new(parts.quiescence_version),
             snapshots: SnapshotTracker::new(parts.snapshot_log_bytes_min),

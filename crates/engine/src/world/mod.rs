@@ -119,6 +119,14 @@ impl World {
         }
     }
 
+    /// Like [`busy_time`]. A simulated engine is always busy, so that its rounds have to wait.
+    pub(crate) fn busy_time(&self) -> Duration {
+        match &self.0 {
+            Some(_) => self.steady_clock().now(),
+            None => busy_time(),
+        }
+    }
+
     /// 64 random bits.
     #[expect(clippy::disallowed_methods, reason = "wraps randomness")]
     pub(crate) fn random(&self) -> u64 {

@@ -203,6 +203,8 @@ impl RaftClient {
                 return Err(self.handle_failure(other));
             }
         };
+        let now = replica.lease.now();
+        replica.round_trip.lock().record(context.at, now);
         if !matches!(response, AppendResponse::HigherVote(_)) {
             replica.lease.acknowledged(context.term, member, context.at);
         }

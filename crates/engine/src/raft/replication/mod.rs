@@ -11,3 +11,4 @@ pub(super) mod deferral;
 pub(super) mod held_leases;
 pub(super) mod lease_policy;
 pub(super) mod read_grants;
+pub(super) mod round_trip;
