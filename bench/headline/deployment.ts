@@ -57,8 +57,8 @@ export interface Deployment {
   readonly applications: readonly Application[];
   /** The process IDs of the applications and servers. */
   readonly pids: readonly number[];
-  /** Points the applications at a data set, which is filled at its first use. */
-  use(data: DataSet): Promise<void>;
+  /** Points the applications at a data set, which is filled at its first use. Resolves with whether it was. */
+  use(data: DataSet): Promise<boolean>;
   /** The CPU time of all applications and servers so far, in microseconds. */
   cpu(): number;
   stop(): Promise<void>;
@@ -135,14 +135,15 @@ export async function deploy(name: ContenderName, environment: Environment): Pro
   const filled = new Set<string>();
   let current: string | undefined;
   const use = async (data: DataSet) => {
-    if (current === nameOf(data)) return;
+    if (current === nameOf(data)) return false;
     current = nameOf(data);
     await Promise.all(applications.map((it) => it.call("use", data)));
-    if (filled.has(current)) return;
+    if (filled.has(current)) return false;
     filled.add(current);
     await applications[0]?.call("fill", data);
     // The data may have caused a split.
     await applications[0]?.call("use", data);
+    return true;
   };
   return { name, applications, pids, use, cpu, stop };
 }

@@ -19,6 +19,8 @@ import {
 import { busiestThread, threadTimes } from "./threads.ts";
 
 const WARM_UP_CALLERS = 32;
+/** Transactions run much more code at a much lower rate, so the JIT compiler needs longer. */
+const SHOP_WARM_UP_FACTOR = 5;
 
 /** These lose their read leases, and with them their caches, while they wait for their turn. */
 const FILLS_A_CACHE: readonly ContenderName[] = ["local-clients", "shared"];
@@ -213,11 +215,12 @@ export async function measureScenario(
   for (const deployment of deployments) {
     onPrepare(deployment);
     await attempt(deployment, async () => {
-      await deployment.use(data);
+      const isNew = await deployment.use(data);
       // The warm-up after startup ran only the store's code.
       if (scenario.load.kind === "store") return;
       const callers = scenario.load.kind === "part" ? undefined : WARM_UP_CALLERS;
-      await loadOf(deployment, scenario, timing, callers)(windowAfter(timing.jitSeconds, 0));
+      const seconds = timing.jitSeconds * (data.isShop && isNew ? SHOP_WARM_UP_FACTOR : 1);
+      await loadOf(deployment, scenario, timing, callers)(windowAfter(seconds, 0));
       await audit(deployment, data);
     });
   }

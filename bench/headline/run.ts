@@ -11,7 +11,7 @@ import type { ContenderName } from "./scenarios.ts";
 import type { Variant, VariantEvent } from "./variant.ts";
 
 /** The warm-up allows a follower half a second of reads to obtain its read leases. */
-const COMMON = { warmUpSeconds: 0.75, requestsPerSecond: 2000 };
+const COMMON = { warmUpSeconds: 0.75, requestsPerSecond: 1000 };
 
 export const TIMINGS: Readonly<Record<Extent["name"], Timing>> = {
   full: { ...COMMON, rounds: 5, delayedRounds: 3, seconds: 0.75, jitSeconds: 3 },
