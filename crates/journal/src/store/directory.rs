@@ -1,7 +1,7 @@
 //! Locks, initialises and opens a data directory. The crate's README lists its files.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use crate::error::JournalError;
@@ -10,7 +10,7 @@ use crate::store::BatchStore;
 
 use super::directory_format::{self, BASE_FORMAT, WITHOUT_STAGING};
 use super::erasure_stamp;
-use super::files::{evict_page_cache, sync_directory};
+use super::files::{evict_page_cache, open_exclusive, sync_directory};
 use super::mark_file::MarkFile;
 use super::permissions;
 use super::sled_store::SledStore;
@@ -29,25 +29,16 @@ pub(crate) struct DirectoryLock {
 impl DirectoryLock {
     fn take(directory: &Path) -> Result<DirectoryLock, JournalError> {
         let failed = |error: io::Error| JournalError::io("locking the directory", &error);
-        let mut open = OpenOptions::new();
-        open.read(true).write(true).create(true).truncate(false);
-        let mut file = open.open(directory.join("lock")).map_err(failed)?;
-        match file.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                let mut text = String::new();
-                let process_id = file
-                    .read_to_string(&mut text)
-                    .ok()
-                    .and_then(|_| text.trim().parse().ok());
-                let directory = directory.to_path_buf();
-                return Err(JournalError::Locked {
-                    directory,
-                    process_id,
-                });
-            }
-            Err(TryLockError::Error(error)) => return Err(failed(error)),
-        }
+        let path = directory.join("lock");
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(false);
+        let Some(mut file) = open_exclusive(&path, &mut options).map_err(failed)? else {
+            let holder = fs::read_to_string(&path).unwrap_or_default();
+            return Err(JournalError::Locked {
+                directory: directory.to_path_buf(),
+                process_id: holder.trim().parse().ok(),
+            });
+        };
         // The process id is only informational: a full disk must not prevent opening.
         let named = file
             .set_len(0)

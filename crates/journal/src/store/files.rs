@@ -21,7 +21,7 @@ pub(crate) fn sync_directory(_: &Path) -> Result<(), JournalError> {
     Ok(())
 }
 
-/// Renames a synced file within its folder. The new name is durable once the folder is synced.
+/// Renames a synced file. The new name is durable once its folder is synced.
 #[cfg(not(windows))]
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
@@ -31,11 +31,35 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(windows)]
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     // Only a canonical path may be longer than 260 characters.
-    let folder = fs::canonicalize(to.parent().unwrap_or(Path::new(".")))?;
-    let inside = |path: &Path| path.file_name().map(|name| folder.join(name));
-    match (inside(from), inside(to)) {
-        (Some(from), Some(to)) => atomicwrites::replace_atomic(&from, &to),
-        _ => Err(io::ErrorKind::InvalidFilename.into()),
+    let canonical = |path: &Path| -> io::Result<_> {
+        let name = path.file_name().ok_or(io::ErrorKind::InvalidFilename)?;
+        Ok(fs::canonicalize(path.parent().unwrap_or(Path::new(".")))?.join(name))
+    };
+    atomicwrites::replace_atomic(&canonical(from)?, &canonical(to)?)
+}
+
+/// Opens a file that others can still read. Returns `None` if another caller holds it.
+#[cfg(not(windows))]
+pub(crate) fn open_exclusive(path: &Path, options: &mut OpenOptions) -> io::Result<Option<File>> {
+    let file = options.open(path)?;
+    match file.try_lock() {
+        Ok(()) => Ok(Some(file)),
+        Err(fs::TryLockError::WouldBlock) => Ok(None),
+        Err(fs::TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// A lock on Windows would also keep readers out, so the share mode excludes writers instead.
+#[cfg(windows)]
+pub(crate) fn open_exclusive(path: &Path, options: &mut OpenOptions) -> io::Result<Option<File>> {
+    use std::os::windows::fs::OpenOptionsExt;
+    const FILE_SHARE_READ: u32 = 1;
+    const FILE_SHARE_DELETE: u32 = 4;
+    const ERROR_SHARING_VIOLATION: i32 = 32;
+    options.share_mode(FILE_SHARE_READ | FILE_SHARE_DELETE);
+    match options.open(path) {
+        Err(error) if error.raw_os_error() == Some(ERROR_SHARING_VIOLATION) => Ok(None),
+        opened => opened.map(Some),
     }
 }
 

@@ -540,6 +540,7 @@ mod tests {
 
     /// sled may persist inserts at any time, while a power loss drops unsynced chunk file data.
     #[test]
+    #[cfg_attr(windows, ignore = "Windows cannot read a file that sled has locked")]
     fn sled_never_points_to_an_unsynced_chunk() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path().join("data");

@@ -49,6 +49,7 @@ fn fill(journal: &Journal) {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows cannot read a file that sled has locked")]
 fn purged_entries_leave_every_file() {
     for durability in [Durability::Fsync, Durability::Buffered] {
         let folder = tempfile::tempdir().unwrap();
@@ -129,10 +130,10 @@ fn a_crash_at_any_step_of_replacing_the_database_loses_nothing() {
         // From now on, sled has a `snap` file that describes this database.
         let journal = Journal::open(in_folder(&folder)).unwrap();
         let before = Model::read(&journal, &[1, 7]);
-        let read = |path: PathBuf| (fs::read(&path).unwrap(), path);
-        let former: Vec<_> = files(&log).into_iter().map(read).collect();
-        let is_snap = |path: &Path| path.to_string_lossy().contains("log/snap.");
-        assert!(!cfg!(unix) || former.iter().any(|(_, path)| is_snap(path)));
+        let is_snap = |path: &PathBuf| path.file_stem().is_some_and(|stem| stem == "snap");
+        let snaps = || files(&log).into_iter().filter(is_snap);
+        let former: Vec<_> = snaps().map(|it| (fs::read(&it).unwrap(), it)).collect();
+        assert!(!former.is_empty());
         assert!(journal.erase_dead_records().unwrap());
         journal.close().unwrap();
         fs::create_dir(log.join("next")).unwrap();
@@ -143,12 +144,12 @@ fn a_crash_at_any_step_of_replacing_the_database_loses_nothing() {
         }
         if step == 1 || step == 2 {
             fs::rename(log.join("db"), log.join("next/db")).unwrap();
-            let snaps = files(&log).into_iter().filter(|it| is_snap(it));
-            snaps.for_each(|it| fs::remove_file(it).unwrap());
+            snaps().for_each(|it| fs::remove_file(it).unwrap());
         }
         if step == 1 {
-            let snaps = former.iter().filter(|(_, path)| is_snap(path));
-            snaps.for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+            for (bytes, path) in former {
+                fs::write(path, bytes).unwrap();
+            }
         }
         let journal = Journal::open(in_folder(&folder)).unwrap();
         assert_eq!(Model::read(&journal, &[1, 7]), before, "{step}");
@@ -157,6 +158,7 @@ fn a_crash_at_any_step_of_replacing_the_database_loses_nothing() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows cannot read a file that sled has locked")]
 fn an_erasure_that_cannot_build_its_copy_leaves_the_journal_running() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
