@@ -4,52 +4,26 @@
  *
  * Needs Wine and MinGW (Debian: wine, wine64, gcc-mingw-w64-x86-64, g++-mingw-w64-x86-64).
  */
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { attempt, run, ScriptError, script } from "./steps.mjs";
+import { findMissing } from "./toolchain.mjs";
+import { MINGW_COMPILER, MINGW_TARGET, withWine } from "./wine.mjs";
 
-const TARGET = "x86_64-pc-windows-gnu";
-const COMPILER = "x86_64-w64-mingw32-gcc";
-const TEST = ["test", "--locked", "-p", "raft-kv-journal", "--target", TARGET];
+const TEST = ["test", "--locked", "--release", "-p", "raft-kv-journal", "--target", MINGW_TARGET];
 const MOVEFILE_WRITE_THROUGH = 8;
 /** Matches a rename in Wine's trace, capturing the old name and the flags. */
 const RENAME = /MoveFileWithProgressW \(L"([^"]*\.writing)".*,([0-9a-f]+)\)/g;
 
-/** Rust's standard library needs this function, which Wine 8.0 lacks. */
-const RANDOM = `#include <windows.h>
-#include <ntsecapi.h>
-__declspec(dllexport) BOOL ProcessPrng(PBYTE into, SIZE_T bytes) { return RtlGenRandom(into, bytes); }
-`;
-
 await script(async () => {
-  for (const needed of ["wine", COMPILER]) {
-    const { code } = await attempt(needed, ["--version"], { quiet: true });
-    if (code !== 0) return console.log(`${needed} is not installed: skipped`);
-  }
-  await run("rustup", ["target", "add", TARGET]);
-  const prefix = mkdtempSync(join(tmpdir(), "raft-kv-wine-"));
-  const runner = { CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER: "wine" };
-  const env = { ...process.env, ...runner, WINEPREFIX: prefix, WINEDEBUG: "-all" };
-  try {
-    await run("wine", ["wineboot", "--init"], { env, quiet: true });
-    await addRandom(prefix);
-    await run("cargo", TEST, { env });
+  const missing = await findMissing(["wine", MINGW_COMPILER]);
+  if (missing !== undefined) return console.log(`${missing} is not installed: skipped`);
+  await run("rustup", ["target", "add", MINGW_TARGET]);
+  await withWine(async (wine) => {
+    const env = { ...wine, CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER: "wine" };
+    // Wine's locks are advisory, so the tests that read a locked file can run.
+    await run("cargo", [...TEST, "--", "--include-ignored"], { env });
     await checkRenames(env);
-  } finally {
-    await attempt("wineserver", ["--wait"], { env });
-    rmSync(prefix, { recursive: true });
-  }
+  });
 });
-
-/** @param {string} prefix */
-async function addRandom(prefix) {
-  const library = join(prefix, "drive_c/windows/system32/bcryptprimitives.dll");
-  if (existsSync(library)) return;
-  const source = join(prefix, "random.c");
-  writeFileSync(source, RANDOM);
-  await run(COMPILER, ["-shared", "-o", library, source]);
-}
 
 /** @param {NodeJS.ProcessEnv} env */
 async function checkRenames(env) {

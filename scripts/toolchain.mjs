@@ -56,6 +56,18 @@ export async function requireProfdata() {
   );
 }
 
+/**
+ * Returns the first of `commands` that is not installed.
+ * @param {readonly string[]} commands
+ */
+export async function findMissing(commands) {
+  for (const command of commands) {
+    const { code } = await attempt(command, ["--version"], { quiet: true });
+    if (code !== 0) return command;
+  }
+  return undefined;
+}
+
 /** Returns PATH without the folders that contain Cargo, as on a machine without Rust. */
 export function pathWithoutRust() {
   const cargo = process.platform === "win32" ? "cargo.exe" : "cargo";

@@ -13,14 +13,12 @@ if (process.argv[2] === "restricted") {
   await node.close();
 } else if (process.allowedNodeEnvironmentFlags.has("--allow-net")) {
   const flags = ["--permission", "--allow-addons", "--allow-fs-read=*"];
+  const { RAFT_KV_TEST_NODE: emulated } = process.env;
+  const [node, ...prefix] =
+    emulated && process.platform === "linux" ? JSON.parse(emulated) : [process.execPath];
+  const program = [fileURLToPath(import.meta.url), "restricted"];
   const run = (...more) =>
-    execFileSync(
-      process.execPath,
-      [...flags, ...more, fileURLToPath(import.meta.url), "restricted"],
-      {
-        encoding: "utf8",
-      },
-    );
+    execFileSync(node, [...prefix, ...flags, ...more, ...program], { encoding: "utf8" });
   if (!/^INVALID_OPTION: .*--allow-net/.test(run())) throw new Error(run());
   if (run("--allow-net") !== "listens\n") throw new Error(run("--allow-net"));
 }
