@@ -4,9 +4,12 @@ import { ScriptError } from "../steps.mjs";
 /** The oldest supported glibc, which the official Node.js binaries also require. */
 export const GLIBC_BASELINE = "2.28";
 
+/** The runtime libraries of Visual C++ and MinGW. */
+const WINDOWS_RUNTIME = /(?:(?:vcruntime|msvcp)\d|lib(?:gcc|stdc|winpthread))[\w+-]*\.dll(?=\0)/i;
+
 /**
- * Throws if a binary needs a newer glibc than the baseline, or the Visual C++ Redistributable.
- * ELF and PE files store both kinds of dependency as NUL-terminated strings.
+ * Throws if a binary imports something that a supported system lacks, or a sync that is not durable.
+ * ELF, PE and Mach-O files store their imports as NUL-terminated strings.
  * @param {string} name
  * @param {Buffer} binary
  */
@@ -15,11 +18,18 @@ export function checkPortable(name, binary) {
   const { compare } = new Intl.Collator("en", { numeric: true });
   const versions = text.match(/(?<=GLIBC_)[\d.]+(?=\0)/g) ?? [];
   const newest = versions.sort(compare).at(-1);
+  if (newest !== undefined && name.includes("-musl")) {
+    throw new ScriptError(`${name} needs glibc, but must run on musl`);
+  }
   if (newest !== undefined && compare(newest, GLIBC_BASELINE) > 0) {
     throw new ScriptError(`${name} needs glibc ${newest}, but must run on ${GLIBC_BASELINE}`);
   }
-  const [runtime] = /(?:vcruntime|msvcp)\d\w*\.dll(?=\0)/i.exec(text) ?? [];
+  const [runtime] = WINDOWS_RUNTIME.exec(text) ?? [];
   if (runtime !== undefined) {
     throw new ScriptError(`${name} needs ${runtime}, which is not part of Windows`);
+  }
+  // On macOS, fsync leaves data in the drive's cache. Rust's own syncs use F_FULLFSYNC.
+  if (name.includes("darwin") && /\0_f(?:data)?sync\0/.test(text)) {
+    throw new ScriptError(`${name} calls fsync, but must use F_FULLFSYNC`);
   }
 }
