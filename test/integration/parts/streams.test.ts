@@ -1,4 +1,5 @@
 /** Streams on one node: appending, reading, consumers, retention, removal and the hook. */
+import { inspect } from "node:util";
 import { describe, expect, it, vi } from "vitest";
 import { defineModel, openStore } from "../../../ts/index.ts";
 import { type KeyChange, openStreams, type StreamsOptions } from "../../../ts/parts/index.ts";
@@ -38,6 +39,10 @@ async function start<Entry = unknown>(options: StreamsOptions = {}) {
     streams: await openStreams<Entry>("changes", { kv: node.kv, ...options }),
   };
 }
+
+it("prints as its name, without its internals", async () => {
+  expect(inspect((await start()).streams)).toBe("Streams { name: 'changes' }");
+});
 
 describe("appending and reading", () => {
   it("keeps call order, and reads from any position across segments and the head", async () => {

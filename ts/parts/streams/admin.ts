@@ -1,4 +1,5 @@
 /** What applications and operators can inspect and remove. */
+import { inspect } from "node:util";
 import type { ConsumerStatus, StreamsStatus } from "../../admin/streams/types.ts";
 import { failsToIterate, guardArguments } from "../../calls/argument-guards.ts";
 import { dueFor, headKey, type StreamsConnection, streamOf } from "./connection.ts";
@@ -41,6 +42,11 @@ export class StreamsAdmin {
   /** @internal */
   constructor(connection: StreamsConnection) {
     this.connection = connection;
+  }
+
+  /** @internal */
+  [inspect.custom](): string {
+    return `Streams ${inspect({ name: this.connection.keyspace.name })}`;
   }
 
   /**
