@@ -140,7 +140,7 @@ export interface ClientContext {
   hasNamedCalls?(route: number): boolean;
   /** The error that storage failed with, if it did. */
   storageError(): RaftKVError | undefined;
-  /** The error for a client whose cluster has been replaced by another. */
+  /** The error for a client whose cluster has been replaced, or no longer accepts its secret. */
   clusterMismatch?(): RaftKVError | undefined;
   /** Reports a rejected command, a sign that this node's routing data may be stale. */
   missed(): void;

@@ -52,8 +52,16 @@ it("rolling restarts rotate a role's secret and change its rights", async () => 
   await restartAll({ app: { secret: NEW, read: ["counts"] } });
   expect(await renewed.query("key", "get", PATIENT)).toBe(3);
   await expectCode(() => renewed.command("key", "add", PATIENT), "ACCESS_DENIED");
-  await expectCode(() => old.query("key", "get", { retry: 0 }), "NO_LEADER", "TIMEOUT");
-  await expectCode(() => newClient(seeds, { clientSecret: OLD }), "INVALID_OPTION");
+  const calls = [
+    () => old.query("key", "get", PATIENT),
+    () => old.command("key", "add", PATIENT),
+    () => newClient(seeds, { clientSecret: OLD }),
+  ];
+  for (const call of calls)
+    expect((await expectCode(call, "INVALID_OPTION")).message).toContain("secret");
+
+  await restartAll({ app: { secret: [NEW, OLD], read: ["counts"] } });
+  await expect.poll(() => old.query("key", "get"), { timeout: 30_000 }).toBe(3);
 });
 
 it("serve takes roles from its environment, for clients and for the CLI", async () => {

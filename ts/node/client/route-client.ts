@@ -32,7 +32,7 @@ const REJECTIONS: ReadonlySet<ErrorCode> = new Set(["INVALID_OPTION", "CLUSTER_M
  * that a partitioned one cannot keep it out of date, and returns to the seeds if none answers.
  */
 export class RouteClient implements MetadataSource {
-  /** Not final: the old cluster may only be down, with one of the seeds in another. */
+  /** Not final: the members that accept this client may only be down. */
   mismatch: RaftKVError | undefined;
   private readonly core: Core;
   private readonly keyspaces: LocalKeyspaces;
@@ -151,15 +151,18 @@ export class RouteClient implements MetadataSource {
     }
   }
 
-  /** Once connected, a rejection by the seeds means that the cluster was rebuilt. */
+  /** Once connected, a rejection by the seeds means a rebuilt cluster or retired credentials. */
   private explain(cause: RaftKVError): RaftKVError {
     const { core } = this;
-    if (cause.code !== "CLUSTER_MISMATCH" || core.fleet.nodes.size === 0) return cause;
-    if (this.mismatch !== undefined) return this.mismatch;
-    const message =
-      "this client's cluster is gone, and its seeds now belong to another, as after a rebuild. " +
-      `Close the client and call connect() again (${cause.message})`;
-    this.mismatch = shareable(new RaftKVError("CLUSTER_MISMATCH", message, { cause }));
+    const { code } = cause;
+    if (!REJECTIONS.has(code) || core.fleet.nodes.size === 0) return cause;
+    if (this.mismatch?.code === code) return this.mismatch;
+    const problem =
+      code === "CLUSTER_MISMATCH"
+        ? "this client's cluster is gone, and its seeds now belong to another, as after a rebuild"
+        : "the members no longer accept this client's secret or certificate, as after a rotation";
+    const message = `${problem}. Close the client and call connect() again (${cause.message})`;
+    this.mismatch = shareable(new RaftKVError(code, message, { cause }));
     core.emitWarning(this.mismatch);
     core.client.leaderAppeared();
     return this.mismatch;

@@ -17,7 +17,7 @@ const MISS_BACKOFF_RESET_MS = 1_000;
 export interface MetadataSource {
   /** The current interval between refreshes. */
   readonly pollMs?: number;
-  /** Set while only another cluster answers at the seeds. */
+  /** Set while the seeds refuse this client, for its cluster or its credentials. */
   readonly mismatch?: RaftKVError | undefined;
   /** Updates both as far as other nodes are available. */
   refresh(): Promise<unknown>;
@@ -47,10 +47,10 @@ export class MetadataFeed {
     this.refreshWithin(source.pollMs ?? POLL_MS);
   }
 
-  /** The error for calls while the cluster is replaced by another. */
+  /** The error for calls while the seeds refuse this client. */
   get mismatch(): RaftKVError | undefined {
     const { mismatch } = this.source;
-    // The call that asks is about to fail, and the old cluster may be back.
+    // The call that asks is about to fail, and the refusal may be over.
     if (mismatch !== undefined) this.missed();
     return mismatch;
   }
