@@ -313,7 +313,7 @@ test("the default run is the headline set on both networks, and --all adds the r
 });
 
 test("--only starts only the contenders that its workloads need", () => {
-  expect(selectionOf("--only", "sets")).toEqual({ variants: [], others: ["sets"] });
+  expect(selectionOf("--only", "idle")).toEqual({ variants: [], others: ["idle"] });
   expect(selectionOf("--only", "command", "--rounds", "2").variants).toMatchObject([
     { delayMs: 0, contenders: ["members", "redis"], timing: { rounds: 2 } },
   ]);
@@ -328,7 +328,7 @@ test.each([
   ["--seconds soon", "expected positive numbers"],
   ["--delay 1,", "expected numbers from 0 to 100"],
   ["--slow-sync 4", "--slow-sync needs --against"],
-  ["--all --only sets", "either --all or --only"],
+  ["--all --only idle", "either --all or --only"],
 ])("%s is rejected", (line, message) => {
   expect(() => parseOptions(line.split(" "))).toThrow(message);
 });
