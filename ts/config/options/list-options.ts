@@ -1,5 +1,5 @@
 /** Options that select keys by order, and the results and cursors of a listing. */
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import { isUint8Array } from "node:util/types";
 import { copyQuery } from "../../base/codec/argument.ts";
 import type { Key } from "../../base/codec/key.ts";
@@ -230,9 +230,9 @@ export function resumedAt<Plan extends ListPlan>(plan: Plan, boundary: string): 
 
 /** @internal Encodes a boundary between ordered keys. Applications store cursors: keep the format. */
 export function cursorOf({ scope }: ListPlan, boundary: string): string {
-  const bytes = Buffer.from(boundary, "latin1");
-  const checksum = createHash("sha256").update(scope).update(bytes).digest();
-  return Buffer.concat([checksum.subarray(0, CURSOR_CHECKSUM_BYTES), bytes]).toString("base64url");
+  const hashed = Buffer.concat([Buffer.from(scope), Buffer.from(boundary, "latin1")]);
+  const checksum = hash("sha256", hashed, "binary").slice(0, CURSOR_CHECKSUM_BYTES);
+  return Buffer.from(checksum + boundary, "latin1").toString("base64url");
 }
 
 function readCursor(plan: ListPlan, cursor: unknown): string {

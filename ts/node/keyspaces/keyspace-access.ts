@@ -146,7 +146,7 @@ export abstract class KeyspaceAccess {
     const local = plan.query === undefined ? undefined : this.keyspaces.get(name);
     local?.checks?.queries.check(plan.query);
     const parse = local?.checks?.outputs?.parserOf(name, plan.query);
-    const known = { hasNamedCalls: local?.hasNamedCalls, parse };
+    const known = { hasNamedCalls: local?.hasNamedCalls, parse, usesLeases: true };
     const index = plan.index && (await this.indexes.resolve(name, plan.index, plan.call));
     if (index === undefined) await this.checkOrdered(name, plan.call);
     const [keyspace, page] = [this.requireEntry(name), { ...plan, ...known }];

@@ -21,10 +21,12 @@ import type { KeyspaceEntry } from "../../cluster/directory/state.ts";
 import { type ListEntry, type ListPlan, resumedAt } from "../../config/options/list-options.ts";
 import { resultValue } from "../../replica/host/replica.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
-import { unpackAnswer } from "../../replica/machine/result.ts";
+import { type PackedAnswer, unpackAnswer } from "../../replica/machine/result.ts";
+import { NativeShard } from "../../shard/leader/native-shard.ts";
+import { RecordPage } from "../../shard/protocol/record-page.ts";
 import type {
   IndexedReply,
-  ListedEntry,
+  ListRead,
   ListReply,
   ShardRead,
   UpgradeStamp,
@@ -45,8 +47,8 @@ const CLOCK_RATE_MARGIN = 1.25;
 /** A page's entries, and the boundary after them if more may follow. */
 export interface MergedPage {
   readonly entries: ListEntry<unknown, unknown>[];
-  /** The ordered key or index entry of each. */
-  readonly positions: readonly string[];
+  /** Has the ordered key or index entry of each. */
+  readonly positions: readonly { readonly ordered: string }[];
   readonly resume: string | null;
 }
 
@@ -54,6 +56,8 @@ export interface MergedPage {
 export interface PagePlan extends ListPlan {
   readonly hasNamedCalls?: boolean | undefined;
   readonly parse?: ResultParser | undefined;
+  /** Whether this node's followers may answer under their read leases. */
+  readonly usesLeases?: boolean;
 }
 
 /** A hash range whose keys have been read up to a boundary. */
@@ -63,9 +67,35 @@ interface Stream extends HashRange {
   readonly isFull: boolean;
 }
 
+/** An entry of a shard's records. It is decoded only if the merged page includes it. */
+class StoredEntry {
+  readonly page: RecordPage;
+  readonly at: number;
+  private position: string | undefined;
+
+  constructor(page: RecordPage, at: number) {
+    this.page = page;
+    this.at = at;
+  }
+
+  get ordered(): string {
+    this.position ??= this.page.ordered(this.at);
+    return this.position;
+  }
+}
+
+/** An entry with the answer that its shard has computed. */
+interface AnsweredEntry {
+  readonly ordered: string;
+  readonly key: unknown;
+  readonly answer: PackedAnswer;
+}
+
 /** The replies that have arrived for one page. */
 interface Collected {
-  readonly entries: ListedEntry[];
+  readonly entries: (StoredEntry | AnsweredEntry)[];
+  /** The entries of one reply are sorted already. */
+  replies: number;
   /** The ranges that may have more keys. */
   streams: Stream[];
   /** The errors of the entries that are too large to be sent, by ordered key. */
@@ -119,6 +149,7 @@ export class Listing {
     for (;;) {
       const collected: Collected = {
         entries: [],
+        replies: 0,
         streams: [],
         oversized: new Map(),
         bytes: 0,
@@ -142,6 +173,7 @@ export class Listing {
     const isBefore = (key: string, boundary: string) => key < boundary !== reverse;
     const compare = (a: string, b: string) => (a === b ? 0 : isBefore(a, b) ? -1 : 1);
     const { entries } = collected;
+    const orderedAt = (at: number) => entries[at]?.ordered as string;
     const resume = reverse ? plan.upper : plan.lower;
     let wanted = rangesOf(keyspace).map(({ start, end }) => ({
       start,
@@ -157,13 +189,12 @@ export class Listing {
       await Promise.all(
         wanted.map((it) => this.read(keyspace, index, rest, it, it === nearest, collected)),
       );
-      entries.sort(([a], [b]) => compare(a, b));
+      if (collected.replies > 1) entries.sort((a, b) => compare(a.ordered, b.ordered));
       const streams = collected.streams.sort((a, b) => compare(a.resume, b.resume));
       nearest = streams[0];
-      const isFinal = (entry?: ListedEntry) =>
-        entry !== undefined && (nearest === undefined || isBefore(entry[0], nearest.resume));
-      while (final < limit && isFinal(entries[final])) final++;
-      const last = entries[limit - 1]?.[0];
+      final = Math.min(limit, entries.length);
+      while (nearest && final > 0 && !isBefore(orderedAt(final - 1), nearest.resume)) final--;
+      const last = entries[limit - 1]?.ordered;
       // A large entry is fetched only once it is the next one.
       wanted = streams
         .filter((it) => last === undefined || !isBefore(last, it.resume))
@@ -171,10 +202,11 @@ export class Listing {
       collected.streams = streams.filter((it) => !wanted.includes(it));
     }
     const hasMore = entries.length > final || nearest !== undefined;
-    const last = entries[final - 1]?.[0] as string;
+    const last = orderedAt(final - 1);
+    const positions = entries.slice(0, final);
     return {
-      entries: entries.slice(0, final).map((entry) => entryOf(keyspace, plan, entry, collected)),
-      positions: entries.slice(0, final).map(([ordered]) => ordered),
+      entries: positions.map((entry) => entryOf(keyspace, plan, entry, collected)),
+      positions,
       resume: hasMore ? (reverse ? last : `${last}\0`) : null,
     };
   }
@@ -183,7 +215,7 @@ export class Listing {
   private async read(
     keyspace: KeyspaceEntry,
     index: StoredIndex | undefined,
-    plan: ListPlan,
+    plan: PagePlan,
     { start, end, resume }: Stream,
     needsFirst: boolean,
     collected: Collected,
@@ -197,9 +229,16 @@ export class Listing {
         limit,
         bytes: Math.ceil((LIST_BYTES_MAX * (end - start)) / HASH_END),
         needsFirst,
+        takesRecords: true,
         ...(index && { index: index.number }),
       };
       const read = { type: "list", start, end, lower, upper, reverse, query, ...budget } as const;
+      const page = this.readUnderLease(keyspace, read, plan, call);
+      if (page !== null) {
+        addRecords(collected, page);
+        start = addReply(collected, start, page, page.bytes.length);
+        continue;
+      }
       let tooLarge: RaftKVError | undefined;
       const bytes = await this.ask(keyspace, start, read, call).catch((error: unknown) => {
         // Only a first entry can exceed the budget. Queries that throw fail in `entryOf` instead.
@@ -233,17 +272,31 @@ export class Listing {
       if (reply.quietMs !== undefined && reply.end - start < HASH_END)
         collected.mayHaveMoved ||=
           reply.quietMs <= CLOCK_RATE_MARGIN * (performance.now() - collected.since);
-      collected.bytes += bytes.length;
-      collected.entries.push(...reply.entries);
-      if (reply.resume !== null)
-        collected.streams.push({
-          start,
-          end: reply.end,
-          resume: reply.resume,
-          isFull: reply.isFull,
-        });
-      start = reply.end;
+      if (reply.records !== undefined) addRecords(collected, new RecordPage(reply.records));
+      for (const [ordered, key, answer] of reply.entries)
+        collected.entries.push({ ordered, key, answer });
+      start = addReply(collected, start, reply, bytes.length);
     }
+  }
+
+  /** Reads a page from this node's follower. Returns `null` if the leader must be asked. */
+  private readUnderLease(
+    keyspace: KeyspaceEntry,
+    read: ListRead,
+    { index, usesLeases }: PagePlan,
+    call: CallSettings,
+  ): RecordPage | null {
+    const { core } = this;
+    if (!usesLeases || call.snapshot !== undefined || call.consistency === "stale") return null;
+    if (call.signal?.aborted || !core.isOpen) return null;
+    // Only leaders know whether a term has just moved between shards.
+    const mayMiss = (end: number) => index?.isExact === true && end - read.start < HASH_END;
+    if (mayMiss(read.end)) return null;
+    const group = core.engine.findGroup(keyspace.number, read.start);
+    const replica = group === null ? undefined : core.host.replica(group);
+    if (!(replica?.machine instanceof NativeShard) || replica.leading) return null;
+    const page = replica.machine.localReads.page(read);
+    return page === null || mayMiss(page.end) ? null : page;
   }
 
   /**
@@ -423,12 +476,34 @@ function shareOf(limit: number, hashes: number): number {
   return Math.min(limit, Math.ceil(expected + 2 * Math.sqrt(expected)));
 }
 
+function addRecords({ entries }: Collected, page: RecordPage): void {
+  for (let at = 0; at < page.count; at++) entries.push(new StoredEntry(page, at));
+}
+
+/** Accounts for a reply about the hashes from `start` on. Returns the first that it does not cover. */
+function addReply(
+  collected: Collected,
+  start: number,
+  { end, resume, isFull = false }: Pick<ListReply, "end" | "resume"> & { isFull?: boolean },
+  bytes: number,
+): number {
+  collected.replies++;
+  collected.bytes += bytes;
+  if (resume !== null) collected.streams.push({ start, end, resume, isFull });
+  return end;
+}
+
 function entryOf(
   { name }: KeyspaceEntry,
   { query, hasNamedCalls, parse }: PagePlan,
-  [ordered, key, answer]: ListedEntry,
+  entry: StoredEntry | AnsweredEntry,
   { oversized }: Collected,
 ): ListEntry<unknown, unknown> {
+  if (entry instanceof StoredEntry) {
+    const { page, at } = entry;
+    return { key: page.key(at), value: query === undefined ? undefined : page.value(at) };
+  }
+  const { ordered, key, answer } = entry;
   const error = oversized.get(ordered);
   if (error !== undefined) {
     return {

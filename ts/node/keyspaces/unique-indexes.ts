@@ -139,7 +139,8 @@ async function findDuplicates(
     const selection = { lower, upper: INVALID_ENTRIES.lower, limit: LIST_ENTRIES_MAX };
     const page: MergedPage = await readPage(listing, keyspace, index, selection);
     for (const [at, { key }] of page.entries.entries()) {
-      const terms = (page.positions[at] as string).slice(0, -orderedKey(key).length);
+      const ordered = page.positions[at]?.ordered as string;
+      const terms = ordered.slice(0, -orderedKey(key).length);
       if (terms !== previous.terms) previous = { terms, count: 0 };
       if (++previous.count !== 2 || hasNullTerm(terms)) continue;
       // A term that moved between two shards' replies is listed twice.

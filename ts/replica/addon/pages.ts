@@ -21,3 +21,26 @@ export function andThen<T, Result>(
 ): MaybePromise<Result> {
   return read instanceof Promise ? read.then(transform) : transform(read);
 }
+
+/** Reads pages for a shortcut, whose regular path waits for the disk and reports errors. */
+export class ImmediatePages {
+  /** While the disk is being read, further attempts would only double that work. */
+  private isWaiting = false;
+
+  /** Returns `null` unless the page is available at once. */
+  read(scan: () => Page): Buffer | null {
+    if (this.isWaiting) return null;
+    try {
+      const page = scan();
+      if (!(page instanceof Promise)) return page;
+      this.isWaiting = true;
+      const end = () => {
+        this.isWaiting = false;
+      };
+      page.then(end, end);
+    } catch {
+      // The regular path meets the same failure.
+    }
+    return null;
+  }
+}

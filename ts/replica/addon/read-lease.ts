@@ -82,6 +82,14 @@ export class ReadLease {
     );
   }
 
+  /** Like `covers`, for all keys of the shard that owns this hash. */
+  coversShard(hash: number, stamp: number): boolean {
+    const { cells } = this;
+    if (!this.covers(hash, stamp)) return false;
+    for (let at = MARKS; at < cells.length; at++) if ((cells[at] as number) > stamp) return false;
+    return true;
+  }
+
   /** The likely reason why `covers` has just returned false. */
   obstacle(hash: number): ReadObstacle {
     const { words } = this;

@@ -40,7 +40,13 @@ import type { Expiry } from "../module/expiry.ts";
 import { isIsolated } from "../module/isolation.ts";
 import type { ValuePerKey } from "../module/module.ts";
 import type { ShardObserver } from "../module/observer.ts";
-import { isInExpiringQuery, queryContext, runQuery, runQueryWithExpiry } from "../module/query.ts";
+import {
+  countValueAnswers,
+  isInExpiringQuery,
+  queryContext,
+  runQuery,
+  runQueryWithExpiry,
+} from "../module/query.ts";
 import { TermChecks } from "../module/term-checks.ts";
 import type { WorkMeter } from "../module/work-meter.ts";
 import type { CommandId } from "../protocol/command-id.ts";
@@ -594,6 +600,10 @@ export class NativeShard extends NativeMachine implements HostedShard {
       if (this.leadership.queryExpiry.extendTtl(key, expiry, this.now)) this.leadership.watchTurn();
     }
     return answer;
+  }
+
+  answersWithValues(query: unknown, count: number): boolean {
+    return countValueAnswers(this.module, this, query, count);
   }
 
   answerListed(found: CommittedKey, argument: unknown): unknown {

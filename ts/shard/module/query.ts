@@ -78,6 +78,18 @@ export interface LoadCounter {
   load: number;
 }
 
+/** Counts the load of answers that need no call of `query`. `false`: this argument needs one. */
+export function countValueAnswers(
+  { valueQuery }: ValuePerKey,
+  counter: LoadCounter,
+  argument: unknown,
+  count: number,
+): boolean {
+  if (valueQuery === undefined || argument !== valueQuery) return false;
+  counter.load += count;
+  return true;
+}
+
 /** Only called for objects: the promise check costs as much as the rest of a query. */
 function copyResult(ret: unknown, value: unknown): unknown {
   if (ret === value) return copyLent(ret as object);

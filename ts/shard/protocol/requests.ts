@@ -336,6 +336,8 @@ export interface ListRead extends KeySelection {
   readonly bytes: number;
   /** Exempts the key at the starting bound from `bytes`, because it is the page's next one. */
   readonly needsFirst: boolean;
+  /** Whether the caller can read `records`. Replicas of 0.5.0 ignore it. */
+  readonly takesRecords?: boolean;
 }
 
 /** An ordered key, its key, and the query's answer or failure. */
@@ -347,6 +349,8 @@ export interface ListReply extends UpgradeStamp {
   /** The reply covers the hashes from the request's `start` to below this one. */
   readonly end: number;
   readonly entries: readonly ListedEntry[];
+  /** A `RecordPage` in place of the entries, if the query's answers are the stored values. */
+  readonly records?: Buffer;
   /** If more keys may follow, the bound that replaces the one at which the scan began. */
   readonly resume: string | null;
   /** The entry at `resume` did not fit in `bytes`. */

@@ -2,6 +2,7 @@
 
 import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import { LEASE_TICK_MS } from "../../replica/addon/frames.ts";
+import { ImmediatePages } from "../../replica/addon/pages.ts";
 import type { ReadLease } from "../../replica/addon/read-lease.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import { restoreOnFailure } from "../cache/failed-queries.ts";
@@ -11,6 +12,8 @@ import type { ValuePerKey } from "../module/module.ts";
 import { isInExpiringQuery, queryContext, runQuery, runQueryWithExpiry } from "../module/query.ts";
 import type { Shard } from "../protocol/entry.ts";
 import type { HostedShard, LookupKey } from "../protocol/hosted-shard.ts";
+import { RecordPage } from "../protocol/record-page.ts";
+import type { ListRead } from "../protocol/requests.ts";
 import type { FollowerIndex, FollowerKey, LeaseHolder } from "./follower-cache.ts";
 import type { KeyLookup } from "./key-lookup.ts";
 
@@ -149,6 +152,12 @@ export abstract class LeasedReads implements LeaseHolder {
       : runQueryWithExpiry(keyspace, module, answered, key, argument, null, context);
   }
 
+  protected answeredPage(load: number, tick: number): void {
+    this.counts.local++;
+    this.answered.load += load;
+    this.countDemand(tick);
+  }
+
   protected forwardUncovered(lease: ReadLease, hash: number): null {
     const obstacle = lease.obstacle(hash);
     if (obstacle === "closed") this.dropLease();
@@ -186,6 +195,9 @@ export class LocalReads extends LeasedReads {
   private readonly shard: FollowedShard;
   /** The version that the engine was last given. */
   private allowed: string | null = null;
+  /** The last tick at which the replica had a transaction. */
+  private lockedAt = -1;
+  private readonly pages = new ImmediatePages();
 
   constructor(shard: FollowedShard, engine: NativeEngine, followers: KeyspaceFollowers) {
     super(shard, engine, followers);
@@ -226,6 +238,56 @@ export class LocalReads extends LeasedReads {
     if (!lease.covers(hash, stamp)) return this.forwardUncovered(lease, hash);
     this.shard.lookup.followerCache.publish(key, this, stamp);
     return key;
+  }
+
+  /**
+   * Reads a page of stored values. Returns `null` if the leader must be asked. A write to any key may
+   * move it into the page, so the lease must cover them all, and none may be locked.
+   */
+  page(read: ListRead): RecordPage | null {
+    const { lease, shard } = this;
+    const { valueQuery } = shard.module;
+    if (valueQuery === undefined || (read.query !== undefined && read.query !== valueQuery))
+      return null;
+    if (!this.isAllowed || !shard.isListed) return null;
+    if (lease === null) return this.forward("noLease");
+    const { stamp } = lease;
+    if (!lease.coversShard(read.start, stamp)) return this.forwardUncovered(lease, read.start);
+    if (this.mayHaveLocks(lease.tick)) return this.forward("written");
+    const page = this.loadPage(read);
+    if (page === null || page.bytes.length > read.bytes) return this.forward("loading");
+    // Writes that began after the first check may be in the page or not, but the lease must still run.
+    if (!lease.covers(read.start, stamp)) return this.forwardUncovered(lease, read.start);
+    if (!page.isPlainUntil(lease.horizon))
+      return this.forward(page.isPlainUntil(0) ? "expiry" : "loading");
+    this.answeredPage(read.query === undefined ? 0 : page.count, lease.tick);
+    return page;
+  }
+
+  /** Listing the transactions takes time for each, so finding some settles it for a tick. */
+  private mayHaveLocks(tick: number): boolean {
+    if (tick !== this.lockedAt && this.engine.describeTransactions(this.shard.group) === null)
+      return false;
+    this.lockedAt = tick;
+    return true;
+  }
+
+  /** The page includes expired keys, because only the leader knows the shard's time. */
+  private loadPage({
+    start,
+    end,
+    lower,
+    upper,
+    reverse,
+    limit,
+    index,
+  }: ListRead): RecordPage | null {
+    const { engine, shard } = this;
+    const [from, to] = [Buffer.from(lower, "latin1"), Buffer.from(upper, "latin1")];
+    const page = this.pages.read(() =>
+      engine.listShard(shard.group, start, end, from, to, reverse, limit, 0, false, index),
+    );
+    return page && new RecordPage(page);
   }
 
   private load(sought: LookupKey): FollowerKey<Shard> | null {

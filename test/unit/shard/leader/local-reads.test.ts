@@ -10,6 +10,7 @@ import { CacheEvictor } from "../../../../ts/shard/cache/key-cache.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import type { ShardContext } from "../../../../ts/shard/leader/shard-context.ts";
 import { UNINITIALIZED_INFO } from "../../../../ts/shard/leader/shard-status.ts";
+import type { ListRead } from "../../../../ts/shard/protocol/requests.ts";
 import { DecodeLimiter } from "../../../../ts/shard/read-cache/key-lookup.ts";
 import { KeyspaceFollowers } from "../../../../ts/shard/read-cache/local-reads.ts";
 import { sleep } from "../../../integration/node/support/waiting.ts";
@@ -20,11 +21,19 @@ const RECORD_HEAD_BYTES = 28;
 /** The engine's number for the reason "closed". */
 const CLOSED = 5;
 const KEY = { key: "a", identity: "a", hash: 7, fingerprint: 1, encoded: encodeKey("a") };
+const PAGE: ListRead = {
+  ...{ type: "list", start: 0, end: 2 ** 27, lower: "", upper: "\xff", reverse: false },
+  ...{ limit: 10, query: "get", bytes: 1_000, needsFirst: false },
+};
 
 function encodeKey(key: string): Uint8Array {
   const writer = new Writer();
   writeKey(writer, key);
   return writer.copy();
+}
+
+function wordOf(number: number): Uint8Array {
+  return new Uint8Array(Uint32Array.of(number).buffer);
 }
 
 /** The shared memory of a running lease on all hashes. */
@@ -49,6 +58,9 @@ function createShard() {
     ends: 0,
     duringLoad: (): false | undefined => undefined,
     loads: 0,
+    transactions: null as Buffer | null,
+    transactionLists: 0,
+    isChunked: false,
     proposals: 0,
     rates: [] as number[],
   };
@@ -59,7 +71,17 @@ function createShard() {
     timeOfDay: () => state.timeOfDay,
     resumeTimeFrom: () => undefined,
     collectDue: async () => Buffer.alloc(16),
-    describeTransactions: () => null,
+    describeTransactions: () => {
+      state.transactionLists++;
+      return state.transactions;
+    },
+    listShard: () => {
+      const record = engine.tryFindRecord();
+      if (record === false) return new Promise(() => undefined);
+      const items = [KEY.encoded, KEY.encoded, state.isChunked ? Buffer.alloc(0) : record];
+      const entry = items.flatMap((item) => [wordOf(item.length), item]);
+      return Buffer.concat([...[2 ** 27, 0, KEY.hash, KEY.fingerprint].map(wordOf), ...entry]);
+    },
     mayBeLocked: () => false,
     mayPropose: () => true,
     shouldProposeEarly: () => false,
@@ -86,7 +108,8 @@ function createShard() {
     failed: (error: unknown) => expect.unreachable(String(error)),
   } as unknown as ShardContext;
   const followers = new KeyspaceFollowers();
-  const module = { command: expect.unreachable, query: (value: unknown) => [value, 1] } as never;
+  const query = (value: unknown) => [value, 1];
+  const module = { command: expect.unreachable, query, valueQuery: "get" } as never;
   const options = { keyspace: "kv", group: 1, module, index: new Map(), followers, place };
   const shard = new NativeShard(options);
   const { localReads } = shard;
@@ -105,8 +128,10 @@ function createShard() {
     state.tick += 8;
     read();
   };
+  const list = (fields: Partial<ListRead> = {}) =>
+    localReads.page({ ...PAGE, ...fields })?.value(0) ?? "forwarded";
   window(1);
-  return { shard, state, read, window, counts: followers.counts };
+  return { shard, state, list, read, window, counts: followers.counts };
 }
 
 function createHolder() {
@@ -163,9 +188,50 @@ it("discards cached values when the replica is reopened with lower stamps", () =
 });
 
 it("answers nothing for a keyspace that was removed", () => {
-  const { shard, read } = createHolder();
+  const { shard, read, list } = createHolder();
   shard.isListed = false;
-  expect(read()).toBe("forwarded");
+  expect([read(), list()]).toEqual(["forwarded", "forwarded"]);
+});
+
+it.each([0, READ_LEASE_SLOTS - 1])("reads no page until a write to slot %d is applied", (slot) => {
+  const { state, list } = createHolder();
+  expect(list()).toBe("first");
+  state.memory.cells[READ_LEASE_CELL.marks + slot] = 101;
+  expect([list(), state.loads]).toEqual(["forwarded", 2]);
+  state.memory.cells[READ_LEASE_CELL.applied] = 101;
+  expect(list()).toBe("first");
+});
+
+it("reads no page beside a transaction, and lists the transactions once per tick", () => {
+  const { state, list } = createHolder();
+  state.transactions = Buffer.alloc(1);
+  expect([list(), list(), state.transactionLists]).toEqual(["forwarded", "forwarded", 1]);
+  state.transactions = null;
+  state.tick++;
+  expect(list()).toBe("first");
+});
+
+it("leaves a page to the leader if it needs a query, a chunked value or the shard's time", () => {
+  const { state, list } = createHolder();
+  expect([list({ query: "ttl" }), list({ bytes: 10 })]).toEqual(["forwarded", "forwarded"]);
+  state.ends = NOW + 250;
+  expect(list()).toBe("forwarded");
+  state.ends++;
+  expect(list()).toBe("first");
+  state.isChunked = true;
+  expect(list()).toBe("forwarded");
+});
+
+it("discards a page if the lease ends during the load", () => {
+  const { state, list } = createHolder();
+  state.duringLoad = () => void state.memory.words.fill(0);
+  expect(list()).toBe("forwarded");
+});
+
+it("starts one read of a page from disk at a time", () => {
+  const { state, list } = createHolder();
+  state.duringLoad = () => false;
+  expect([list(), list(), state.loads]).toEqual(["forwarded", "forwarded", 2]);
 });
 
 it("judges expiry by the lease's horizon, whatever the follower's clock says", () => {

@@ -17,7 +17,7 @@ import {
 } from "../../../base/limits.ts";
 import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 import { orderedKey } from "../../../replica/addon/ordered-key.ts";
-import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
+import { andThen, type ImmediatePages, type MaybePromise } from "../../../replica/addon/pages.ts";
 import {
   EncodedResult,
   estimateResultBytes,
@@ -30,6 +30,7 @@ import { notYet } from "../../format/entry.ts";
 import { ALARM } from "../../module/expiry.ts";
 import type { ShardEntry } from "../../protocol/entry.ts";
 import type { LookupKey } from "../../protocol/hosted-shard.ts";
+import { EMPTY_PAGE_BYTES, RecordPage } from "../../protocol/record-page.ts";
 import type {
   IndexedReply,
   KeySelection,
@@ -46,6 +47,8 @@ export interface ListedShard {
   readonly group: number;
   readonly range: HashRange;
   readonly now: number;
+  /** Counts `count` answers of a query that returns the stored value. `false`: it is no such query. */
+  answersWithValues(query: unknown, count: number): boolean;
   readonly indexBuilder: {
     /** See `IndexBuilder.indexedBelow`. */
     indexedBelow(index: number | undefined): number | null;
@@ -168,7 +171,7 @@ export function readList(
   return andThen(reading, (page) => {
     if (page instanceof Refusal) return page;
     if (page === null) return withoutPage(shard, index);
-    const reply = replyOf(shard, engine, page, read);
+    const reply = replyOf(shard, engine, new RecordPage(page), read);
     return reply instanceof Refusal ? reply : { ...reply, ...stamp };
   });
 }
@@ -179,17 +182,17 @@ export async function readHolders(
   group: number,
   { start, end, index, terms }: HashRange & { readonly index: number; readonly terms: string },
 ): Promise<Holders | null> {
-  // After a whole term, only an escaped zero byte continues with 0xff.
-  const [lower, upper] = [Buffer.from(terms, "latin1"), Buffer.from(`${terms}\xff`, "latin1")];
+  const [lower, upper] = boundsOf(terms);
   const read = (from: Uint8Array) =>
     engine.listShard(group, start, end, from, upper, false, HOLDERS_MAX, 0, false, index);
   let page = await read(lower);
   const keys: LookupKey[] = [];
   let answered = end;
   while (page !== null) {
-    const { resume, found, ...part } = decodePage(page);
+    const part = new RecordPage(page);
+    const { resume } = part;
     answered = Math.min(answered, part.end);
-    for (const { key, hash, fingerprint, encoded } of found)
+    for (const { key, hash, fingerprint, encoded } of keysOf(part))
       keys.push({ key, hash, fingerprint, encoded, identity: keyIdentity(key) });
     if (resume === null || keys.length >= HOLDERS_MAX)
       return { end: answered, keys, isPartial: resume !== null };
@@ -198,39 +201,59 @@ export async function readHolders(
   return null;
 }
 
-function decodePage(page: Buffer): { end: number; resume: string | null; found: FoundKey[] } {
-  let at = 4;
-  const nextItem = () => {
-    const start = at + 4;
-    at = start + page.readUInt32LE(at);
-    return start;
-  };
-  const resume = page.toString("latin1", nextItem(), at) || null;
+/** Whether a shard owns all hashes and its index lists no key under some terms. `false` if in doubt. */
+export function isUnlisted(
+  engine: Pick<NativeEngine, "listShard">,
+  pages: ImmediatePages,
+  group: number,
+  index: number,
+  terms: string,
+): boolean {
+  const [lower, upper] = boundsOf(terms);
+  const page = pages.read(() =>
+    engine.listShard(group, 0, HASH_END, lower, upper, false, 1, 0, false, index),
+  );
+  return page?.length === EMPTY_PAGE_BYTES && page.readUInt32LE(0) === HASH_END;
+}
+
+function boundsOf(terms: string): readonly [lower: Buffer, upper: Buffer] {
+  // After a whole term, only an escaped zero byte continues with 0xff.
+  const upper = Buffer.from(`${terms}\xff`, "latin1");
+  return [upper.subarray(0, -1), upper];
+}
+
+function keysOf(page: RecordPage): FoundKey[] {
   const found: FoundKey[] = [];
-  while (at < page.length) {
-    const [hash, fingerprint] = [page.readUInt32LE(at), page.readInt32LE(at + 4)];
-    at += 8;
-    const ordered = page.toString("latin1", nextItem(), at);
-    const encoded = page.subarray(nextItem(), at);
-    const record = page.subarray(nextItem(), at);
-    found.push({ key: readKey(new Reader(encoded)), hash, fingerprint, ordered, encoded, record });
+  for (let at = 0; at < page.count; at++) {
+    const encoded = page.encodedKey(at);
+    found.push({
+      key: readKey(new Reader(encoded)),
+      hash: page.hash(at),
+      fingerprint: page.fingerprint(at),
+      ordered: page.ordered(at),
+      encoded,
+      record: page.record(at),
+    });
   }
-  return { end: page.readUInt32LE(0), resume, found };
+  return found;
 }
 
 function replyOf(
   shard: ListedShard,
   engine: Engine,
-  page: Buffer,
+  page: RecordPage,
   read: ListRead,
 ): ListReply | Refusal {
-  const { end, resume, found: keys } = decodePage(page);
+  const { end, resume, count, bytes: records } = page;
   const entries: ListedEntry[] = [];
+  const fits = read.takesRecords === true && count > 0 && records.length <= read.bytes;
+  if (fits && page.isPlainUntil(0) && shard.answersWithValues(read.query, count))
+    return { type: "list", end, entries, records, resume, isFull: false };
   const { now } = shard;
   // A query may change its argument, so each key gets a copy.
   const query = captureValue(read.query, Number.POSITIVE_INFINITY);
   let bytes = 0;
-  for (const found of keys) {
+  for (const found of keysOf(page)) {
     const { key, ordered, encoded } = found;
     const answer = answerOf(shard, engine, found, copyCaptured(query), read.index, now);
     if (answer === ABSENT) continue;

@@ -15,7 +15,12 @@ import { andThen, type MaybePromise } from "../../../replica/addon/pages.ts";
 import { EncodedResult, Refusal, type Result } from "../../../replica/machine/machine.ts";
 import { type CommittedKey, committedOf, expiryFieldOf } from "../../cache/committed.ts";
 import type { ValuePerKey } from "../../module/module.ts";
-import { type LoadCounter, queryContext, runQueryWithExpiry } from "../../module/query.ts";
+import {
+  countValueAnswers,
+  type LoadCounter,
+  queryContext,
+  runQueryWithExpiry,
+} from "../../module/query.ts";
 import type { LookupKey } from "../../protocol/hosted-shard.ts";
 import { beingRestored } from "../../protocol/refusals.ts";
 import type { ShardRead } from "../../protocol/requests.ts";
@@ -111,6 +116,10 @@ export class ReadView implements ListedShard {
     read: (time: number) => MaybePromise<Page>,
   ): MaybePromise<Page> {
     return read(now);
+  }
+
+  answersWithValues(query: unknown, count: number): boolean {
+    return countValueAnswers(this.module, this.source, query, count);
   }
 
   answerListed(found: CommittedKey, argument: unknown): unknown {

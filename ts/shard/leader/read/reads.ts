@@ -269,7 +269,7 @@ function withQuietTime(
   reply: ListReply | IndexedReply | Refusal,
 ): (ListReply & QuietTime) | IndexedReply | Refusal {
   if (index === undefined || reply instanceof Refusal || reply.type !== "list") return reply;
-  if (reply.entries.length > 0) return reply;
+  if (reply.entries.length > 0 || reply.records !== undefined) return reply;
   return { ...reply, quietMs: unique.reservations.recentLosses.quietMs(uniqueTerm(index, lower)) };
 }
 
