@@ -7,6 +7,7 @@ import { atTickEnd } from "../../base/flow/scheduler.ts";
 import type { IndexSet } from "../../base/indexes/definition.ts";
 import { HASH_END } from "../../base/limits.ts";
 import { NO_EXPIRY_FILTER } from "../../replica/addon/engine-types.ts";
+import { ImmediatePages } from "../../replica/addon/pages.ts";
 import { Refusal } from "../../replica/machine/machine.ts";
 import type { CachedKey } from "../cache/cached-key.ts";
 import type { CommittedKey } from "../cache/committed.ts";
@@ -24,7 +25,7 @@ import { deliverPending } from "./hooks/pending-events.ts";
 import { IndexCoverage } from "./index-coverage.ts";
 import { Intake } from "./intake/intake.ts";
 import type { LeaderContext } from "./leader-context.ts";
-import { readHolders } from "./read/listing.ts";
+import { isUnlisted, readHolders } from "./read/listing.ts";
 import { ScanExpiry } from "./read/scan-expiry.ts";
 import { ResultExpiry } from "./result-expiry.ts";
 import { ShardClock } from "./shard-clock.ts";
@@ -87,6 +88,7 @@ export class Leadership {
     this.queues = new KeyQueues({
       unique: this.unique,
       conflicted: () => this.puts.pause(),
+      insertsTerm: () => this.puts.countInsertion(),
       observer: () => shard.observer,
       expose: (index) => shard.gate?.expose(index),
       engine,
@@ -103,6 +105,7 @@ export class Leadership {
       batchCommitted: ({ load, hash }, isChanged) => {
         shard.load += load;
         this.hasWritten = true;
+        this.puts.countWrites(1);
         if (isChanged) context.subscriptions.changed(hash);
       },
       settled: (call, result) => this.dispatcher.settled(call, result),
@@ -227,8 +230,11 @@ export class Leadership {
 
   private createUniqueTerms(): UniqueTerms {
     const { engine, group, shard, transactionPeers, upgrades } = this.context;
+    const pages = new ImmediatePages();
     return new UniqueTerms({
       keyspace: shard.keyspace,
+      isUnlisted: (index, terms) =>
+        !upgrades.belongsToOtherRelease(index) && isUnlisted(engine, pages, group, index, terms),
       holdersOf: async (index, terms, { start, end }) =>
         this.coverage.coveredBelow(index) < HASH_END || upgrades.belongsToOtherRelease(index)
           ? null
@@ -491,6 +497,7 @@ export class Leadership {
     }
     this.putBytes += bytes;
     this.puts.applied(index);
+    this.puts.countWrites(count);
     return count;
   }
 

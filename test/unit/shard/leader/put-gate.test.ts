@@ -77,3 +77,22 @@ it("stays closed during a transaction that began before puts were possible, and 
   vi.advanceTimersByTime(PUT_PAUSE_MS);
   expect([world.isAllowed, vi.getTimerCount()]).toEqual([true, 0]);
 });
+
+it.each([
+  { insertions: 30, isAllowed: true },
+  { insertions: 60, isAllowed: false },
+])("allows puts: $isAllowed, if $insertions of 100 insert a term", ({ insertions, isAllowed }) => {
+  const { gate, world } = createGate();
+  gate.update();
+  gate.countWrites(1_000_000);
+  for (let round = 0; round < 50; round++) {
+    gate.countWrites(100);
+    for (let left = insertions; left > 0; left--) {
+      gate.countInsertion();
+      gate.countWrites(1);
+    }
+  }
+  expect(world.isAllowed).toBe(isAllowed);
+  vi.advanceTimersByTime(2 * PUT_PAUSE_MS);
+  expect(world.isAllowed).toBe(true);
+});

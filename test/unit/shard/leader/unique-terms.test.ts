@@ -2,6 +2,7 @@
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { keyIdentity } from "../../../../ts/base/codec/key.ts";
+import { HASH_END } from "../../../../ts/base/limits.ts";
 import { CachedKey } from "../../../../ts/shard/cache/cached-key.ts";
 import { CHECK_MS_MAX, CheckWindow } from "../../../../ts/shard/leader/unique/check-window.ts";
 import {
@@ -26,6 +27,7 @@ function leaderWith(overrides: Partial<UniqueTermsContext> = {}) {
     keyspace: "users",
     owns: (hash) => hash < END,
     holdersOf: async () => ({ end: END, keys: [], isPartial: false }),
+    isUnlisted: () => true,
     coversOtherReleases: async () => true,
     isBlocked: async () => false,
     mustAnnounce: () => false,
@@ -67,6 +69,30 @@ test("the first probe of each epoch waits for the earlier entries", async () => 
   unique.beginEpoch();
   barriers.pop()!();
   expect(await lost).toBeUndefined();
+});
+
+test("a sole shard needs no probe, from the first one of each epoch on", async () => {
+  const { unique, insertionsOf, ask } = leaderWith({ owns: () => true });
+  const insertions = insertionsOf("ada", 0);
+  expect(unique.areFreeHere(insertions)).toBe(false);
+  await ask();
+  expect(unique.areFreeHere(insertions)).toBe(true);
+  const reservation = unique.reserve("m", insertionsOf("bob", 1), NO_LOSSES);
+  expect(unique.areFreeHere(insertions)).toBe(false);
+  reservation.release();
+  unique.beginEpoch();
+  expect(unique.areFreeHere(insertions)).toBe(false);
+});
+
+test.each<[string, Partial<UniqueTermsContext>]>([
+  ["another shard", { owns: (hash) => hash < HASH_END - 1 }],
+  ["a listed key", { isUnlisted: () => false }],
+  ["a snapshot", { isPaused: () => true }],
+  ["an intent of an earlier epoch", { hasIntentBefore: () => true }],
+])("a probe is needed beside %s", async (_, overrides) => {
+  const { unique, insertionsOf, ask } = leaderWith({ owns: () => true, ...overrides });
+  await ask();
+  expect(unique.areFreeHere(insertionsOf("ada", 0))).toBe(false);
 });
 
 test("no term is free beside an intent of an earlier epoch", async () => {

@@ -170,6 +170,16 @@ export class CheckedBatches {
     return true;
   }
 
+  /** Reserves the terms of a batch if they need no probe. It must then be proposed at once. */
+  passesAtOnce(key: CachedKey): boolean {
+    const { unique, name } = this.context;
+    const insertions = [...(this.insertions.get(key)?.values() ?? [])];
+    if (!unique.areFreeHere(insertions)) return false;
+    this.insertions.delete(key);
+    this.reservations.set(key, unique.reserve(`${name}/${++this.writers}`, insertions, NO_LOSSES));
+    return true;
+  }
+
   /** Checks a key's batch, which stays sealed until `then` runs. */
   check(key: CachedKey, then: (verdict: Verdict) => void): void {
     this.start([key], NO_LOSSES, this.context.unique.window, then);

@@ -2,6 +2,7 @@
 import { type Key, keyIdentity } from "../../../base/codec/key.ts";
 import { type IndexSet, NO_INDEXES } from "../../../base/indexes/definition.ts";
 import { TermReader } from "../../../base/indexes/terms.ts";
+import { HASH_END } from "../../../base/limits.ts";
 import type { Refusal } from "../../../replica/machine/machine.ts";
 import { invalidTermRefusal } from "../../module/term-checks.ts";
 import type { TermConverter } from "../../module/term-converter.ts";
@@ -41,6 +42,8 @@ export interface UniqueTermsContext {
   owns(hash: number): boolean;
   /** Reads the engine's index. `null`: it is incomplete, or the range has moved. */
   holdersOf(index: number, terms: string, range: HashRange): Promise<Holders | null>;
+  /** Whether the index is known, without waiting, to list no key of the whole keyspace under the terms. */
+  isUnlisted(index: number, terms: string): boolean;
   /** See `ClusterUpgrades`. */
   coversOtherReleases(index: number): Promise<boolean>;
   /** Whether waiting is futile, because of a rollout or a conversion. */
@@ -188,6 +191,21 @@ export class UniqueTerms {
   /** Reserves a write's new terms on this shard. Release them once the write has an outcome. */
   reserve(writer: string, insertions: readonly TermInsertion[], losses: Losses): TermReservation {
     return this.reservations.add(writer, this.context.isPaused() ? [] : insertions, losses);
+  }
+
+  /**
+   * Whether terms are free without a probe, because this shard is the keyspace's only one. Leadership
+   * needs no confirmation, since a deposed leader cannot commit the write. Reserve them at once.
+   */
+  areFreeHere(insertions: Iterable<TermInsertion>): boolean {
+    const { epoch, context } = this;
+    if (this.settledEpoch !== epoch || this.isBehind || this.converter !== null) return false;
+    if (!context.owns(0) || !context.owns(HASH_END - 1)) return false;
+    if (context.isPaused() || context.hasIntentBefore(epoch)) return false;
+    for (const { term } of insertions)
+      if (this.reservations.on(term) !== undefined || !context.isUnlisted(...partsOf(term)))
+        return false;
+    return true;
   }
 
   /** Asks all shards about terms that have been reserved. The result has one finding for each. */

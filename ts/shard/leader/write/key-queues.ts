@@ -95,6 +95,8 @@ export interface KeyQueuesContext
   madeProgress(): void;
   /** Reports that commands must run or load again, because their key has changed meanwhile. */
   conflicted(): void;
+  /** Reports a batch that gives its key a new unique term. */
+  insertsTerm(): void;
   /** Reports that a key has become idle. */
   becameIdle(key: CachedKey): void;
   /** Updates the cache weight of a key's value. */
@@ -564,6 +566,8 @@ export class KeyQueues {
   /** Holds back a batch that gives its key a new unique term. Returns whether it did. */
   private startsCheck(key: CachedKey): boolean {
     if (!this.checks.needsCheck(key)) return false;
+    this.context.insertsTerm();
+    if (this.checks.passesAtOnce(key)) return false;
     this.checks.check(key, (verdict) => {
       if (verdict.type === "void") return this.runAgain(key);
       const refusal = verdict.type === "checked" ? verdict.violations.get(key) : verdict.refusal;

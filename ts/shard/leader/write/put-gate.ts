@@ -4,6 +4,11 @@ import type { NativeEngine } from "../../../replica/addon/engine-types.ts";
 /** A pause ends after one whole interval in which nothing has needed it. */
 export const PUT_PAUSE_MS = 100;
 
+/** Writes and insertions are counted over about this many of the latest writes. */
+const WRITES_COUNTED_MAX = 1_024;
+/** Fewer insertions than this pause nothing. */
+const INSERTIONS_MIN = 16;
+
 /** The dependencies of `PutGate`. */
 export interface PutGateContext {
   readonly engine: Pick<NativeEngine, "allowPuts" | "isEnding">;
@@ -34,6 +39,8 @@ export class PutGate {
   /** Runs during a pause. */
   private timer: NodeJS.Timeout | undefined;
   private wasNeeded = false;
+  private writes = 0;
+  private insertions = 0;
 
   constructor(context: PutGateContext) {
     this.context = context;
@@ -62,6 +69,23 @@ export class PutGate {
   /** Reports that the host has processed the entry of puts at this index. */
   applied(index: number): void {
     this.seen = index;
+  }
+
+  /** Counts puts that the engine has logged, or batches of the host. */
+  countWrites(count: number): void {
+    this.writes += count;
+    if (this.writes < WRITES_COUNTED_MAX) return;
+    this.insertions *= WRITES_COUNTED_MAX / 2 / this.writes;
+    this.writes = WRITES_COUNTED_MAX / 2;
+  }
+
+  /**
+   * Counts a write that inserts a unique term. As a put, it is logged in vain before the host gets it,
+   * and so counts twice. Puts pause from about half of the calls on, until below a third.
+   */
+  countInsertion(): void {
+    this.insertions++;
+    if (this.insertions >= INSERTIONS_MIN && 3 * this.insertions > this.writes) this.pause();
   }
 
   /** Starts or prolongs a pause. */
