@@ -46,6 +46,7 @@ function createQueues(
   const workedOff = vi.fn();
   const lines: KeyQueues = new KeyQueues({
     conflicted: ignore,
+    insertsTerm: ignore,
     unique: new UniqueTerms(undefined as never),
     engine: {
       findRecord: () => null,
