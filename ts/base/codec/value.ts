@@ -270,6 +270,11 @@ export function shareCaptured(value: unknown, captured: unknown): boolean {
   return true;
 }
 
+/** The size of a capture that is kept encoded, or 0. Decoding it takes more memory than it has. */
+export function encodedCaptureBytes(captured: unknown): number {
+  return captured instanceof EncodedCapture ? captured.bytes.length : 0;
+}
+
 /** Encodes a captured value. */
 export function encodeCaptured(captured: unknown): Uint8Array {
   return captured instanceof EncodedCapture ? captured.bytes : encodeValue(captured);

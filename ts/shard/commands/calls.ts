@@ -6,6 +6,7 @@ import {
   copyCaptured,
   copyUnlessShared,
   encodeCaptured,
+  encodedCaptureBytes,
   readValue,
 } from "../../base/codec/value.ts";
 import { ANSWER_BYTES } from "../../base/limits.ts";
@@ -76,7 +77,7 @@ export class Call {
   keyStart = 0;
   keyEnd = 0;
   argumentStart = 0;
-  /** The size of the command's record. */
+  /** The size of the command's record, or of a local command's argument if that is encoded. */
   bytes = 0;
   /** The stamp for the eviction fence, or 0 for none. */
   stamp = 0;
@@ -116,6 +117,7 @@ export class Call {
     const call = new Call(null, NOBODY, request, false, key.hash, key.fingerprint);
     call.key = key;
     call.argument = argument;
+    call.bytes = encodedCaptureBytes(argument);
     call.route = route;
     return call;
   }

@@ -226,7 +226,10 @@ export class Executor {
     if (chunked !== null)
       return !chunked.isCapturedAtOnce && (next === value || !this.runner.copies);
     if (next === value) return true;
-    return !this.runner.copies && !isPrimitive(value) && bytes <= LIGHT_VALUE_BYTES_MAX;
+    const { copies, module } = this.runner;
+    // A part's first value is about as large as its argument, which is held anyway.
+    const isBounded = !isPrimitive(value) || module.builtInVersion !== undefined;
+    return !copies && isBounded && bytes <= LIGHT_VALUE_BYTES_MAX;
   }
 
   /** Answers a command whose id is known or finds no room. Returns whether it did. */
