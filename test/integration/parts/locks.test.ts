@@ -1,7 +1,8 @@
 /** Locks of several processes. */
-import { expect, it, vi } from "vitest";
+import { expect, it, onTestFinished, vi } from "vitest";
 import { RaftKVError } from "../../../ts/index.ts";
 import { type Lock, Locks, openLocks, openPart } from "../../../ts/parts/index.ts";
+import { Lock as HeldLock } from "../../../ts/parts/lock/lock.ts";
 import { lockModule } from "../../../ts/parts/lock/module.ts";
 import { createTestCluster, type TestNode } from "../../../ts/tools/testing/index.ts";
 import { startCluster } from "../node/support/cluster.ts";
@@ -185,6 +186,73 @@ it("batches the next local acquisition with the release", async () => {
   void lock.release();
   expect(mock.calls.map(([, { type }]) => type)).toEqual(["end", "ask"]);
   await (await next).release();
+});
+
+/** Locks whose module sees a clock that only the test advances. */
+async function withStoppedClock() {
+  const { kv } = await openNode();
+  const clock = { now: Date.now() };
+  const module: typeof lockModule = {
+    ...lockModule,
+    command: (state, size, key, command, { random }) =>
+      lockModule.command(state, size, key, command, { ...clock, random }),
+  };
+  const keyspace = await openPart("locks", module, { kv });
+  return { clock, keyspace, newLocks: () => new Locks(keyspace, 3_600_000) };
+}
+
+it.each([
+  [0, 4],
+  [50, 1],
+])("polls a lock that was taken %i ms ago after %i requests", async (age, requests) => {
+  const { clock, keyspace, newLocks } = await withStoppedClock();
+  const lock = await newLocks().acquire("till");
+  clock.now += age;
+  const [command, waitFor] = [vi.spyOn(keyspace, "command"), vi.spyOn(keyspace, "waitFor")];
+  const next = newLocks().acquire("till");
+  await eventually("the call polls", () => waitFor.mock.calls.length > 0);
+  expect(command).toHaveBeenCalledTimes(requests);
+  await lock.release();
+  await (await next).release();
+});
+
+it("passes a busy lock between processes in FIFO order without polling", async () => {
+  const { clock, keyspace, newLocks } = await withStoppedClock();
+  const all = [newLocks(), newLocks(), newLocks()];
+  const order: number[] = [];
+  const work = (call: number) => () => {
+    order.push(call);
+    // Or the tokens would outrun the clock, and the holders pause.
+    clock.now++;
+  };
+  const waitFor = vi.spyOn(keyspace, "waitFor");
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const calls = Array.from({ length: 12 }, (_, call) => call);
+  await Promise.all(calls.map((call) => all[call % 3]!.run("till", work(call))));
+  expect(order).toEqual(calls);
+  expect(waitFor).not.toHaveBeenCalled();
+});
+
+it("sets one timer for a lock, and creates its signal on demand", async () => {
+  const { kv } = await openNode();
+  const ports = { key: "till", token: 1, lease: 10_000, askedAt: performance.now() };
+  const calls = { renew: async () => true, end: async () => {}, delayClose: () => () => {} };
+  using timeouts = vi.spyOn(globalThis, "setTimeout");
+  using controllers = vi.spyOn(globalThis, "AbortController");
+  void new HeldLock({ ...ports, ...calls }).release();
+  expect([timeouts.mock.calls.length, controllers.mock.calls.length]).toEqual([0, 0]);
+  controllers.mockRestore();
+  await using lock = await (await openLocks("locks", { kv })).acquire("till");
+  expect({ ...lock }.signal).toBe(lock.signal);
+});
+
+it("aborts the signal in the first turn after a stall that outlasts the lease", async () => {
+  const { kv } = await openNode();
+  await using lock = await (await openLocks("locks", { kv, lease: 500 })).acquire("till");
+  const later = new Promise((resolve) => setTimeout(() => resolve(lock.signal.aborted), 400));
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 450);
+  expect(await later).toBe(true);
 });
 
 it("passes a lost, unreleased lock to the next local waiter", async () => {

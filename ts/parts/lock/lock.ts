@@ -26,6 +26,17 @@ const RENEWALS = 4;
 
 /** A lock held by this process and renewed until it is released. Created by `Locks`. */
 export class Lock implements AsyncDisposable {
+  /** An own property, so that spreading a lock keeps it. One getter keeps all locks in one shape. */
+  private static readonly signalProperty: PropertyDescriptor = {
+    get(this: Lock): AbortSignal {
+      this.lost ??= new AbortController();
+      if (this.isAborted) this.abortSignal();
+      return this.lost.signal;
+    },
+    enumerable: true,
+    configurable: true,
+  };
+
   /** The locked key. */
   readonly key: string;
   /**
@@ -36,12 +47,14 @@ export class Lock implements AsyncDisposable {
   /** Aborted before another process can acquire the lock, unless it was released first. */
   declare readonly signal: AbortSignal;
   private readonly ports: LockPorts;
-  private readonly lost = new AbortController();
+  /** Created when `signal` is first read. */
+  private lost: AbortController | undefined;
+  private isAborted = false;
   private readonly renewalTimer: NodeJS.Timeout;
   /** Stops delaying the node's `close()`. */
   private readonly done: () => void;
+  /** Set from the first renewal on. Most locks are released before it. */
   private expiryTimer: NodeJS.Timeout | undefined;
-  private isSignalUsed = false;
   private isReleaseCertain = false;
   private released: Promise<void> | undefined;
 
@@ -51,14 +64,9 @@ export class Lock implements AsyncDisposable {
     this.ports = ports;
     this.key = ports.key;
     this.token = ports.token;
-    const get = (): AbortSignal => {
-      this.isSignalUsed = true;
-      return this.lost.signal;
-    };
-    Object.defineProperty(this, "signal", { get, enumerable: true, configurable: true });
+    Object.defineProperty(this, "signal", Lock.signalProperty);
     // Only the node keeps the process alive.
-    this.renewalTimer = setInterval(() => this.renew(), ports.lease / RENEWALS).unref();
-    this.extend(ports.askedAt);
+    this.renewalTimer = setInterval(() => this.tick(), ports.lease / RENEWALS).unref();
   }
 
   /**
@@ -83,6 +91,13 @@ export class Lock implements AsyncDisposable {
     this.isReleaseCertain = true;
   }
 
+  /** The first tick is not after the deadline, because a grant takes at most half the lease. */
+  private tick(): void {
+    if (this.expiryTimer === undefined) this.extend(this.ports.askedAt);
+    // The signal's listeners may have released the lock.
+    if (this.released === undefined) void this.renew();
+  }
+
   private async renew(): Promise<void> {
     if (this.isAbandoned) return this.lose();
     const askedAt = performance.now();
@@ -97,10 +112,11 @@ export class Lock implements AsyncDisposable {
 
   /** Extends the local deadline, measured from when the command was sent. */
   private extend(askedAt: number): void {
-    if (this.released !== undefined || this.lost.signal.aborted) return;
+    if (this.released !== undefined || this.isAborted) return;
     clearTimeout(this.expiryTimer);
     const left = askedAt + this.ports.lease * LEASE_SAFE_RATIO - performance.now();
-    this.expiryTimer = setTimeout(() => this.markOverdue(), timerDelay(left)).unref();
+    if (left <= 0) this.markOverdue();
+    else this.expiryTimer = setTimeout(() => this.markOverdue(), timerDelay(left)).unref();
   }
 
   /** The lease may still be valid and its holder still at work, so renewals normally continue. */
@@ -111,7 +127,7 @@ export class Lock implements AsyncDisposable {
 
   /** Whether the holder has been told to stop, and may therefore never call `release`. */
   private get isAbandoned(): boolean {
-    return this.lost.signal.aborted && this.isSignalUsed && !this.isReleaseCertain;
+    return this.isAborted && this.lost !== undefined && !this.isReleaseCertain;
   }
 
   private lose(): void {
@@ -126,6 +142,8 @@ export class Lock implements AsyncDisposable {
   }
 
   private abortSignal(): void {
+    this.isAborted = true;
+    if (this.lost === undefined || this.lost.signal.aborted) return;
     const message = `The lock ${JSON.stringify(this.key)} may now be held by another process. Stop the work that it protects.`;
     this.lost.abort(new RaftKVError("TIMEOUT", message));
   }

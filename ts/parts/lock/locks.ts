@@ -1,6 +1,5 @@
 /** Distributed locks: acquisition, queueing and release. */
 
-import { randomUUID } from "node:crypto";
 import { isTransient } from "../../base/errors.ts";
 import {
   checkArguments,
@@ -12,6 +11,7 @@ import {
 import { guardArguments } from "../../calls/argument-guards.ts";
 import { type Keyspace, RaftKVError } from "../../node/core-api.ts";
 import { nextTurn, openPart, type PartOptions } from "../part.ts";
+import { UniqueIds } from "../unique-ids.ts";
 import { Lock } from "./lock.ts";
 import { type AcquireCommand, type LockCommand, type LockResult, lockModule } from "./module.ts";
 import { type AcquireOptions, Waiter } from "./waiter.ts";
@@ -47,9 +47,9 @@ const { setTimeout } = globalThis;
 export class Locks {
   private readonly keyspace: LockKeyspace;
   private readonly lease: number;
+  private readonly ids = new UniqueIds();
   /** Identifies this instance in wait queues. */
-  private readonly process = randomUUID();
-  private calls = 0;
+  private readonly process = this.ids.prefix;
   /** This process's waiting calls, by key. Only the first one polls. */
   private readonly queues = new Map<string, Waiter[]>();
 
@@ -73,7 +73,7 @@ export class Locks {
     checkAcquireOptions(options);
     if (options.signal?.aborted) await nextTurn();
     return new Promise((resolve, reject) => {
-      const waiter = new Waiter([this.newId(), key], options, resolve, reject);
+      const waiter = new Waiter([this.ids.next(), key], options, resolve, reject);
       if (!waiter.isSettled) void this.runWaiter(key, waiter);
     });
   }
@@ -87,11 +87,11 @@ export class Locks {
    */
   async tryAcquire(key: string): Promise<Lock | null> {
     checkString("key of a lock", key);
-    const id = this.newId();
+    const id = this.ids.next();
     let done: (() => void) | undefined;
     try {
       done = this.keyspace.delayClose();
-      const answer = await this.request(key, id, "none", (late) => late === LATE_REPLIES_MAX);
+      const answer = await this.request(key, id, "none");
       done();
       return typeof answer === "number" ? null : answer;
     } catch (error) {
@@ -125,10 +125,6 @@ export class Locks {
     }
   }
 
-  private newId(): string {
-    return `${this.process} ${this.calls++}`;
-  }
-
   /**
    * Delays the node's `close()` while the call is queued: an abandoned place would stall others.
    */
@@ -148,7 +144,7 @@ export class Locks {
     if (queue.push(waiter) === 1) waiter.promote();
     let leaving: Promise<void> | undefined;
     try {
-      let answer = await this.request(key, waiter.id, "last", () => waiter.isSettled);
+      let answer = await this.request(key, waiter.id, "last", waiter);
       while (typeof answer === "number" && !waiter.isSettled) {
         answer = await this.requestInTurn(key, waiter, answer);
       }
@@ -162,13 +158,14 @@ export class Locks {
     const wasFirst = queue[0] === waiter;
     queue.splice(queue.indexOf(waiter), 1);
     if (queue.length === 0) this.queues.delete(key);
-    else if (wasFirst) queue[0]?.promote();
+    else if (wasFirst) queue[0]?.promote(leaving === undefined);
     await leaving;
   }
 
   /** Retries when it may be the waiter's turn. Fails after an outage longer than the lease. */
   private async requestInTurn(key: string, waiter: Waiter, wait: number): Promise<Lock | number> {
     const queue = this.queues.get(key) ?? [];
+    if (wait <= 0 && queue[0] === waiter) waiter.wake();
     const { keyspace, process } = this;
     let failingSince: number | undefined;
     const isTurn = (answer?: number) => {
@@ -181,7 +178,7 @@ export class Locks {
       await keyspace.waitFor(key, { process }, isTurn, { signal, interval: Number });
     };
     const request = async () =>
-      waiter.isSettled ? 0 : this.request(key, waiter.id, "next", () => waiter.isSettled);
+      waiter.isSettled ? 0 : this.request(key, waiter.id, "next", waiter);
     while (!waiter.isSettled) {
       try {
         return await waiter.pause(poll, request);
@@ -197,27 +194,25 @@ export class Locks {
     return 0;
   }
 
-  /**
-   * Returns the lock, or a polling delay in milliseconds. `givesUp` receives the number of late
-   * replies so far.
-   */
+  /** Returns the lock, or a polling delay in milliseconds. `late` counts the late replies so far. */
   private async request(
     key: string,
     id: string,
     place: AcquireCommand["place"],
-    givesUp: (late: number) => boolean,
+    waiter?: Waiter,
     late = 0,
   ): Promise<Lock | number> {
     const { keyspace, lease, process } = this;
     const askedAt = performance.now();
     const request = { type: "ask", id, process, lease, place } as const;
-    const { token, wait, isAhead } = await keyspace.command(key, request);
-    if (token === null) return wait;
+    const { token, wait, isAhead, position } = await keyspace.command(key, request);
+    if (token === null) return waiter?.repeatsAt(position) ? 0 : wait;
     // After a restore only the clock keeps tokens rising, so they must not drift ahead of it.
     if (isAhead) await new Promise((resolve) => setTimeout(resolve, CLOCK_CATCH_UP_MS));
     // After such a late reply the lease is nearly over. Repeating the command renews it.
     if (performance.now() - askedAt > lease / 2) {
-      if (!givesUp(late + 1)) return this.request(key, id, place, givesUp, late + 1);
+      const givesUp = waiter?.isSettled ?? late + 1 === LATE_REPLIES_MAX;
+      if (!givesUp) return this.request(key, id, place, waiter, late + 1);
       if (place === "none") throw leaseTooShortError(lease);
       return 0;
     }

@@ -51,6 +51,8 @@ export interface LockResult {
   readonly wait: number;
   /** The lock changes hands more than once per millisecond, so the token has outrun the clock. */
   readonly isAhead?: true;
+  /** The calls ahead of the process, if they are few and others have just passed the lock on. */
+  readonly position?: number;
 }
 
 /** A waiter that does not claim a free lock in this time is presumed dead or partitioned. */
@@ -62,12 +64,14 @@ const POLL_MS = 20;
 const POLL_MS_MAX = 500;
 /** The queue position at which the polling interval reaches its maximum. */
 const POSITION_MAX = POLL_MS_MAX / POLL_MS;
+/** For this long after a lock has changed hands, it is likely to do so again soon. */
+const MOVING_MS = 50;
 /** The polling interval also grows by the hold time so far divided by this. */
 const HOLD_TIME_DIVISOR = 8;
 
 /**
  * The lock module. Every waiting call has a place in the queue, but only the first call of each
- * process tries to claim the lock. Waiting costs no commands: a query returns `LockResult.wait`.
+ * process tries to claim the lock. Waiting for a slow holder costs no commands: a query returns `LockResult.wait`.
  */
 export const lockModule: ValuePerKey<
   LockState,
@@ -79,27 +83,38 @@ export const lockModule: ValuePerKey<
 > = {
   kind: "locks",
   builtInVersion: 1,
+  copies: false,
   command: (before, _size, _key, command, context) => {
     const { now } = context;
     const state = before ?? { token: 0, holder: null, freeSince: now, waiting: new Map() };
+    const { holder: heldBy, freeSince, waiting } = state;
+    const waiters = waiting.size;
     if (state.holder !== null && state.holder.until <= now) {
       dequeueProcess(state, state.holder.process);
       free(state, state.holder.until);
     }
     const token = applyCommand(state, command, now);
-    const { holder, waiting } = state;
+    const { holder } = state;
     const isQueued = token === null && command.type === "ask" && waiting.has(command.id);
-    const wait = isQueued ? pollDelay(state, command, now, true) : 0;
+    const position = isQueued ? positionOf(state, command, now, true) : null;
+    const wait = pollDelay(state, position, now);
     // An idle lock can be deleted once the clock alone guarantees a larger token.
     if (holder === null && waiting.size === 0 && state.token < now) {
       return [{ token, wait }, 1, undefined, 0];
     }
     const over = Math.max(state.token + 1, holder?.until ?? now);
     context.endsAt = waiting.size === 0 ? over : over + QUEUE_TTL_MS;
+    context.unchanged =
+      holder === heldBy && state.freeSince === freeSince && waiting.size === waiters;
+    if (position !== null && position < POSITION_MAX && isMoving(state, command, now))
+      return [{ token, wait, position }, 1, state, 1];
     const isAhead = token !== null && token > now + 1;
     return [isAhead ? { token, wait, isAhead } : { token, wait }, 1, state, 1];
   },
-  query: (state, _size, _key, asking, { now }) => [pollDelay(state, asking, now, false), 1],
+  query: (state, _size, _key, asking, { now }) => [
+    pollDelay(state, positionOf(state, asking, now, false), now),
+    1,
+  ],
   // A restore must not take a lock from its holder.
   resolveRestoreConflict: () => "current",
 };
@@ -167,26 +182,38 @@ function free(state: LockState, since: number): void {
   state.freeSince = since;
 }
 
-/** Computes `LockResult.wait`. With `isQueued`, the scan of the queue can stop early. */
-function pollDelay(
-  { holder, freeSince, waiting }: LockState,
+/** A holder in the asking process wakes the call itself. */
+function isMoving({ holder, freeSince }: LockState, command: LockCommand, now: number): boolean {
+  if (command.type !== "ask" || holder?.process === command.process) return false;
+  return now - (holder?.since ?? freeSince) < MOVING_MS;
+}
+
+/**
+ * Counts the calls ahead of a process, or returns `null` if it has none in the queue. With
+ * `isQueued`, the scan stops at `POSITION_MAX`.
+ */
+function positionOf(
+  { holder, waiting }: LockState,
   { process }: { readonly process: string },
   now: number,
   isQueued: boolean,
-): number {
-  const isFree = holder === null || holder.until <= now;
+): number | null {
   // The next command will dequeue the expired holder's process.
-  const lost = isFree ? holder?.process : undefined;
+  const lost = holder !== null && holder.until <= now ? holder.process : undefined;
   let before = 0;
-  let isFound = false;
   for (const owner of waiting.values()) {
-    isFound = (owner === process && owner !== lost) || (isQueued && before >= POSITION_MAX);
-    if (isFound) break;
+    if ((owner === process && owner !== lost) || (isQueued && before >= POSITION_MAX))
+      return before;
     if (owner !== lost) before++;
   }
+  return null;
+}
+
+/** Computes `LockResult.wait`. */
+function pollDelay({ holder, freeSince }: LockState, before: number | null, now: number): number {
   // The process was presumed dead and must queue again.
-  if (!isFound) return 0;
-  if (isFree) {
+  if (before === null) return 0;
+  if (holder === null || holder.until <= now) {
     const since = holder === null ? freeSince : holder.until;
     return before === 0 || now - since >= CLAIM_TIMEOUT_MS ? 0 : POLL_MS;
   }

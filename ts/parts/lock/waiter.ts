@@ -15,6 +15,11 @@ interface Pause {
   request(): void;
 }
 
+/** How often a call repeats its request while the queue does not advance. */
+const REPEATS_MAX = 3;
+/** A release in the same process wakes the next waiter, which polls only in case the lock is lost. */
+const OWN_HOLDER_MS = 50;
+
 /**
  * Waiters by signal. They share one listener, because Node.js warns about many listeners and each
  * one makes adding the next slower.
@@ -33,6 +38,10 @@ export class Waiter {
   private hasEnded = false;
   private isWoken = false;
   private isFirst = false;
+  private followsHolder = false;
+  /** Its best position in the queue so far, and its repeated requests from there. */
+  private position = Number.POSITIVE_INFINITY;
+  private repeats = 0;
   private paused: Pause | undefined;
 
   constructor(
@@ -89,9 +98,20 @@ export class Waiter {
     else this.paused.request();
   }
 
-  /** Makes this the first waiter of its process. */
-  promote(): void {
+  /**
+   * Whether a refused call should ask again at once. Its request then shares an entry with the
+   * release, whereas a poll would add a notification, a query and a commit to each handover.
+   */
+  repeatsAt(position: number | undefined): boolean {
+    if (!this.isFirst || position === undefined) return false;
+    if (position < this.position) [this.position, this.repeats] = [position, 0];
+    return this.repeats++ < REPEATS_MAX;
+  }
+
+  /** Makes this the first waiter of its process. With `followsHolder`, that process has the lock. */
+  promote(followsHolder = false): void {
     this.isFirst = true;
+    this.followsHolder = followsHolder;
     this.paused?.poll();
   }
 
@@ -102,20 +122,24 @@ export class Waiter {
   ): Promise<Answer> {
     return new Promise((resolve) => {
       let polling: AbortController | undefined;
+      let delay: NodeJS.Timeout | undefined;
       const endWith = (outcome: () => Promise<Answer>) => {
         if (this.paused !== paused) return;
         this.paused = undefined;
-        this.isWoken = false;
+        this.isWoken = this.followsHolder = false;
+        clearTimeout(delay);
         polling?.abort("woken");
         resolve(outcome());
+      };
+      const startPolling = () => {
+        polling = new AbortController();
+        poll(polling.signal).then(paused.request, (error) => endWith(() => Promise.reject(error)));
       };
       const paused: Pause = {
         request: () => endWith(request),
         poll: () => {
-          polling = new AbortController();
-          poll(polling.signal).then(paused.request, (error) =>
-            endWith(() => Promise.reject(error)),
-          );
+          if (this.followsHolder) delay = setTimeout(startPolling, OWN_HOLDER_MS);
+          else startPolling();
         },
       };
       this.paused = paused;
