@@ -1,5 +1,6 @@
 /** The shared cache: stampede protection, invalidation and expiry. */
 import { expect, it, vi } from "vitest";
+import { RaftKVError } from "../../../ts/index.ts";
 import { Cache } from "../../../ts/parts/cache/cache.ts";
 import { cacheModule } from "../../../ts/parts/cache/module.ts";
 import { SingleFlight } from "../../../ts/parts/cache/single-flight.ts";
@@ -125,6 +126,40 @@ it("wakes one waiter after an exception and all waiters after success", async ()
   expect(ends).toEqual([...Array(20).fill("found"), ...Array(80).fill("own error")]);
   expect(computed).toBe(81);
   expect(query.mock.calls.length).toBeLessThan(4 * callers.length);
+});
+
+it("skips the lookup after a run of misses, until it meets an entry", async () => {
+  await using cluster = await createTestCluster({ nodes: 1 });
+  const keyspace = await openPart("cache", cacheModule, { kv: cluster.nodes[0]!.kv }, []);
+  const cache = new Cache(keyspace, LIFETIME, 10_000);
+  const [query, command] = [vi.spyOn(keyspace, "query"), vi.spyOn(keyspace, "command")];
+  const cost = async (key: string) => {
+    for (const spy of [query, command]) spy.mockClear();
+    expect(await cache.wrap(key, () => key)).toBe(key);
+    return { queries: query.mock.calls.length, commands: command.mock.calls.length };
+  };
+  const miss = async (prefix: string) => {
+    for (let at = 0; at < 32; at++)
+      expect(await cost(`${prefix} ${at}`)).toEqual({ queries: 1, commands: 2 });
+    expect(await cost(`${prefix} cold`)).toEqual({ queries: 0, commands: 2 });
+  };
+  await miss("a");
+  expect(await cost("a 0")).toEqual({ queries: 1, commands: 1 });
+  expect(await cost("a 0")).toEqual({ queries: 1, commands: 0 });
+
+  // An entry is found even while writes are rejected.
+  await miss("b");
+  command.mockRejectedValueOnce(
+    new RaftKVError("OVERLOADED", "no room", { outcome: "not applied" }),
+  );
+  expect(await cache.wrap("a 0", never)).toBe("a 0");
+
+  // An invalidated entry is replaced, by one of the concurrent callers.
+  await cache.set("lamp", "old", { tags: ["lamps"] });
+  await cache.invalidate("lamps");
+  await miss("c");
+  const callers = [() => "new", never, never].map((compute) => cache.wrap("lamp", compute));
+  expect(await Promise.all(callers)).toEqual(["new", "new", "new"]);
 });
 
 it("rejects all waiters when lookups fail", async () => {

@@ -13,6 +13,7 @@ import { guardArguments } from "../../calls/argument-guards.ts";
 import { copyValue, RaftKVError } from "../../node/core-api.ts";
 import { type LocalReadsOptions, openPart } from "../part.ts";
 import { PendingByKey } from "../pending-by-key.ts";
+import { UniqueIds } from "../unique-ids.ts";
 import { CacheEvictor, type CacheSize } from "./eviction.ts";
 import { type Lease, takeLease, waitForLeaseEnd } from "./leases.ts";
 import {
@@ -58,6 +59,8 @@ interface EntrySettings {
 const LEASE_MS = 10_000;
 /** After waiting out this many leases of other processes, a call computes the value itself. */
 const REFUSALS_MAX = 2;
+/** After this many misses in a row, `wrap` asks for the lease without looking the key up first. */
+const COLD_MISSES_MIN = 32;
 /** Tags outlive their entries by half to all of this time, so few writes have to renew them. */
 const TAG_MS = 86_400_000;
 /** Error codes that mean the value can never be cached. */
@@ -72,7 +75,10 @@ export class Cache {
   private readonly lifetime: number;
   private readonly lease: number;
   private readonly evictor: CacheEvictor | undefined;
+  private readonly ids = new UniqueIds();
   private readonly singleFlight = new SingleFlight();
+  /** The leases that `wrap` has taken on empty keys since it last met an entry or a refusal. */
+  private misses = 0;
   /** Tag queries that have not been sent yet, by query and tag. */
   private readonly tagQueries = {
     version: new Map<string, Promise<CacheLookup | undefined>>(),
@@ -120,7 +126,7 @@ export class Cache {
     const isSentNow = tags.length === 0 && this.unsent.last(key) === undefined;
     const own = isSentNow ? value : copyArgument(value);
     const set = (versions: Entry["tags"]) =>
-      ({ type: "set", entry: entryOf(randomUUID(), own, versions), lifetime, size }) as const;
+      ({ type: "set", entry: entryOf(this.ids.next(), own, versions), lifetime, size }) as const;
     try {
       await this.change(key, tags.length === 0 ? set([]) : this.versions(tags, lifetime).then(set));
     } catch (error) {
@@ -185,8 +191,14 @@ export class Cache {
     let permit: FetchPermit | undefined;
     let computed: Computed | undefined;
     try {
+      if (this.misses >= COLD_MISSES_MIN) permit = this.singleFlight.take(key);
+      if (permit !== undefined) {
+        const lease = await this.takeLease(key, null, false).catch(rethrowIfUncertain);
+        if (lease !== null) return await this.compute(key, lease, compute, settings, permit);
+      }
       for (let refusals = 0; ;) {
         const { entry, stale } = await this.lookUp(key);
+        if (entry !== undefined || stale !== null) this.misses = 0;
         if (entry !== undefined) return entry.value as Value;
         if (computed !== undefined) return copyValue(computed.value) as Value;
         permit ??= this.singleFlight.take(key);
@@ -197,13 +209,27 @@ export class Cache {
           else permit = outcome;
           continue;
         }
-        const wanted = { stale, lifetime: this.lease, insists: refusals++ === REFUSALS_MAX };
-        const lease = await takeLease(this.keyspace, key, wanted);
+        const lease = await this.takeLease(key, stale, refusals++ === REFUSALS_MAX);
         if (lease !== null) return await this.compute(key, lease, compute, settings, permit);
         await waitForLeaseEnd(this.keyspace, key);
       }
     } finally {
       permit?.end();
+    }
+  }
+
+  private async takeLease(
+    key: string,
+    stale: string | null,
+    insists: boolean,
+  ): Promise<Lease | null> {
+    const wanted = { id: this.ids.next(), stale, lifetime: this.lease, insists };
+    let lease: Lease | null = null;
+    try {
+      lease = await takeLease(this.keyspace, key, wanted);
+      return lease;
+    } finally {
+      this.misses = lease === null ? 0 : this.misses + 1;
     }
   }
 
@@ -235,15 +261,17 @@ export class Cache {
   ): Promise<{ readonly entry?: Entry; readonly stale: string | null }> {
     const kept = (await this.keyspace.query(key, null))?.kept;
     if (kept?.type !== "entry") return { stale: null };
-    const versions = await Promise.all(
-      kept.tags.map(async ([name, version]) => {
-        const tag = (await this.tag(name, "version"))?.kept;
-        return tag?.type === "tag" && tag.version === version;
-      }),
-    );
-    if (!versions.every(Boolean)) return { stale: kept.id };
+    if (kept.tags.length > 0 && !(await this.areCurrent(kept.tags))) return { stale: kept.id };
     this.evictor?.recordRead(key, kept);
     return { entry: kept, stale: null };
+  }
+
+  private async areCurrent(tags: Entry["tags"]): Promise<boolean> {
+    const results = tags.map(async ([name, version]) => {
+      const tag = (await this.tag(name, "version"))?.kept;
+      return tag?.type === "tag" && tag.version === version;
+    });
+    return (await Promise.all(results)).every(Boolean);
   }
 
   /** Reads a tag. Calls share a query only until it is sent, or they could miss an invalidation. */
@@ -272,7 +300,7 @@ export class Cache {
     const stop = hold(permit.pass);
     try {
       // Read the versions first, so that an invalidation during `compute` applies to its result.
-      const versions = await this.versions(tags, lifetime);
+      const versions = tags.length === 0 ? [] : await this.versions(tags, lifetime);
       const begunAt = this.singleFlight.nextSequence();
       const value = await compute();
       const entry = entryOf(id, value, versions);
@@ -317,7 +345,8 @@ export class Cache {
     return String(await this.keyspace.command(["tag", name], needed));
   }
 
-  private resolveOptions(options: CacheEntryOptions = {}): EntrySettings {
+  private resolveOptions(options?: CacheEntryOptions): EntrySettings {
+    if (options === undefined) return { lifetime: this.lifetime, tags: [] };
     checkOptions(options, ["lifetime", "tags"]);
     const { lifetime = this.lifetime, tags = [] } = options;
     if (!Array.isArray(tags)) throw invalidOption("The option tags", tags, "an array of names");
@@ -371,6 +400,12 @@ function checkLimit(name: string, limit = Number.POSITIVE_INFINITY): number {
 
 function entryOf(id: string, value: unknown, tags: Entry["tags"]): Entry {
   return { type: "entry", id, value, tags };
+}
+
+/** Treats a rejected lease as refused: the key may have an entry, which needs no write. */
+function rethrowIfUncertain(error: unknown): null {
+  if (error instanceof RaftKVError && error.outcome === "not applied") return null;
+  throw error;
 }
 
 /** Ignores a temporary failure to store a computed value, which is still valid for the caller. */

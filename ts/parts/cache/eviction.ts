@@ -1,5 +1,6 @@
 /** Approximate LRU eviction for a cache with `maxEntries` or `maxBytes`. */
 
+import { randomUUID } from "node:crypto";
 import { serialize } from "node:v8";
 import { encodeArgument } from "../../base/codec/argument.ts";
 import { RaftKVError } from "../../node/core-api.ts";
@@ -148,7 +149,8 @@ export class CacheEvictor {
       return this.evict(usage);
     if (refusals === REFUSALS_MAX) return;
     const { keyspace } = this;
-    const lease = await takeLease(keyspace, EVICTION_LEASE_KEY, { lifetime: EVICTION_LEASE_MS });
+    const wanted = { id: randomUUID(), lifetime: EVICTION_LEASE_MS };
+    const lease = await takeLease(keyspace, EVICTION_LEASE_KEY, wanted);
     if (lease === null) {
       await waitForLeaseEnd(keyspace, EVICTION_LEASE_KEY);
       return this.evictUnderLease(await this.measure(), refusals + 1);

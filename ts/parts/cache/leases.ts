@@ -1,5 +1,4 @@
 /** Cache leases, which let one process compute or evict while the others wait. */
-import { randomUUID } from "node:crypto";
 import { LEASE_MS_MAX } from "../../base/validation.ts";
 import type { CacheKey, CacheKeyspace, CacheLookup } from "./module.ts";
 
@@ -21,6 +20,8 @@ export interface Lease {
 
 /** Options of `takeLease`. */
 export interface LeaseRequest {
+  /** Unique among all leases and entries. */
+  readonly id: string;
   readonly lifetime: number;
   /** The id of an invalidated entry that the lease may replace. */
   readonly stale?: string | null;
@@ -32,9 +33,8 @@ export interface LeaseRequest {
 export async function takeLease(
   keyspace: CacheKeyspace,
   key: CacheKey,
-  { lifetime, stale = null, insists = false }: LeaseRequest,
+  { id, lifetime, stale = null, insists = false }: LeaseRequest,
 ): Promise<Lease | null> {
-  const id = randomUUID();
   const hold = (lost?: () => void) => holdLease(keyspace, key, { id, lifetime }, lost);
   // Not awaited: a lease that cannot be released expires.
   const release = () => void keyspace.command(key, { type: "release", id }).then(done, done);

@@ -116,6 +116,7 @@ export const cacheModule: ValuePerKey<
 > = {
   kind: "a cache",
   builtInVersion: 1,
+  copies: false,
   readsLocally: true,
   asPut: (_key, command) => putOf(command),
   leases: {
