@@ -21,10 +21,10 @@ import { forEachKey, keySource, nameOf, newValue } from "./data.ts";
 import { runArrivals } from "./open-loop.ts";
 import { PARTS } from "./parts/all.ts";
 import { PartCallers } from "./parts/callers.ts";
-import type { PartName } from "./parts/part.ts";
+
 import { checkReceipts, type Quotas, quotaStore, type Receipts } from "./quotas.ts";
 import { fillSite, type Site, serveRequest } from "./requests.ts";
-import type { CheckoutLoad, DataSet } from "./scenarios.ts";
+import type { CheckoutLoad, DataSet, PartName } from "./scenarios.ts";
 
 interface ClosedLoop {
   readonly callers: number;

@@ -1,5 +1,4 @@
 /** The headline scenarios and their contenders. */
-import type { PartName } from "./parts/part.ts";
 
 export const PROCESSES = 3;
 
@@ -21,6 +20,19 @@ export interface DataSet {
   /** The part that holds the keys, instead of a store. */
   readonly part?: PartName;
 }
+
+export type PartName =
+  | "sessions"
+  | "limits"
+  | "locks"
+  | "cache-miss"
+  | "jobs"
+  | "stream"
+  | "unique-insert"
+  | "index-page"
+  | "document-read"
+  | "document-change"
+  | "set-many";
 
 export const SMALL_DATA: DataSet = { keys: 10_000 };
 const LARGE_DATA: DataSet = { keys: 1_000_000 };

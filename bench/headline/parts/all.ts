@@ -1,11 +1,13 @@
 /** The parts that the benchmark times, by the name of their workload. */
+
+import type { PartName } from "../scenarios.ts";
 import { cacheMiss } from "./cache.ts";
 import { documents } from "./documents.ts";
 import { indexPage, setMany, uniqueInsert } from "./indexes.ts";
 import { jobs } from "./jobs.ts";
 import { limits } from "./limits.ts";
 import { locks } from "./locks.ts";
-import type { Part, PartName } from "./part.ts";
+import type { Part } from "./part.ts";
 import { sessions } from "./sessions.ts";
 import { streams } from "./streams.ts";
 

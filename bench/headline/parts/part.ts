@@ -4,19 +4,6 @@ import type { PackageLoader } from "../../contenders/peers.ts";
 import type { Command, RedisClient } from "../../contenders/redis.ts";
 import type { DataSet } from "../scenarios.ts";
 
-export type PartName =
-  | "sessions"
-  | "limits"
-  | "locks"
-  | "cache-miss"
-  | "jobs"
-  | "stream"
-  | "unique-insert"
-  | "index-page"
-  | "document-read"
-  | "document-change"
-  | "set-many";
-
 export const TTL_MS = 3_600_000;
 
 /** One process's use of a part. `text` is a new value of 100 bytes that starts with the key. */
