@@ -110,8 +110,8 @@ fn run(
 }
 
 /// Runs one caller on the leader and one on each of two followers, who call again after up to
-/// `pause_max`. An entry costs 0.3 ms, other work takes 2% of the engine's time, and a commit takes a
-/// round trip and 0.4 ms. Returns each caller's slowest write in round trips, without the 0.4 ms.
+/// `pause_max`. An entry costs 0.3 ms, other work takes 2% of the engine's time, and a commit takes
+/// a round trip and 0.4 ms. Returns each caller's slowest write in round trips, less the 0.4 ms.
 fn slowest_writes(round_trip: Duration, pause_max: Duration) -> [f64; 3] {
     let (work, mut random) = (ms(0.4), StdRng::seed_from_u64(1));
     let mut node = Node::new(ms(0.3), &[Duration::ZERO]);

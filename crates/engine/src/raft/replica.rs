@@ -416,6 +416,11 @@ impl Replica {
         access(self.followers.lock().entry(node).or_default())
     }
 
+    /// The round-trip time to the nearest follower, or zero if none has responded.
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.round_trip.lock().estimate()
+    }
+
     /// Whether a follower lacks only a few entries, or only very recent ones. A distant follower
     /// always has many in flight.
     pub(crate) fn is_caught_up(&self, node: u64, matching: Option<u64>) -> bool {

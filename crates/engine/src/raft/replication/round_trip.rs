@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::raft::replica::Replica;
-
 /// A sample is replaced at this age even by a longer one, so that the estimate can rise.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(10);
 
@@ -24,15 +22,8 @@ impl RoundTrip {
         }
     }
 
-    fn estimate(&self) -> Duration {
+    pub(in crate::raft) fn estimate(&self) -> Duration {
         self.shortest.unwrap_or_default().0
-    }
-}
-
-impl Replica {
-    /// The round-trip time to the nearest follower, or zero if none has responded.
-    pub(crate) fn round_trip(&self) -> Duration {
-        self.round_trip.lock().estimate()
     }
 }
 
