@@ -2,13 +2,12 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { type Contender, fill } from "./contender.ts";
+
 import {
   freePorts,
   LOOPBACK,
   type Network,
   type PackageLoader,
-  type Peers,
   type Server,
   startServer,
 } from "./peers.ts";
@@ -25,7 +24,7 @@ export interface RedisClient {
   get(key: string): Promise<string | null>;
   mget(...keys: string[]): Promise<(string | null)[]>;
   evalsha(script: string, keys: number, ...args: string[]): Promise<unknown>;
-  incr(key: string): Promise<unknown>;
+
   script(subcommand: "LOAD", source: string): Promise<unknown>;
   pipeline(commands: readonly Command[]): { exec(): Promise<[Error | null, unknown][]> };
   wait(replicas: number, milliseconds: number): Promise<number>;
@@ -63,32 +62,12 @@ export async function startRedis(
 export async function connectRedis(
   peers: PackageLoader,
   port: number,
-  { host = LOOPBACK.dial, enableAutoPipelining = true } = {},
+  { host = LOOPBACK.dial } = {},
 ): Promise<RedisClient> {
   const loaded = peers.load("ioredis") as { Redis: ClientClass };
-  const client = new loaded.Redis({ host, port, enableAutoPipelining });
+  const client = new loaded.Redis({ host, port, enableAutoPipelining: true });
   client.on("error", () => {});
   return client;
-}
-
-/** Redis with `appendfsync always`, calls pipelined by its client. */
-export async function redis(peers: Peers, directory: string): Promise<Contender> {
-  const [port = 0] = await freePorts(1);
-  const server = await startRedis(join(directory, "redis"), port);
-  const client = await connectRedis(peers, port);
-  await fill(client);
-  return {
-    name: "Redis always",
-    role: "peer",
-    set: (key, value) => client.set(key, value),
-    get: (key) => client.get(key),
-    increment: (key) => client.incr(`count-${key}`),
-    otherCpu: async () => server.cpu(),
-    close: async () => {
-      client.disconnect();
-      await server.stop();
-    },
-  };
 }
 
 /** Starts a primary and two replicas, and returns the primary's port. */
@@ -150,31 +129,5 @@ async function writeBatch(client: RedisClient, batch: readonly PendingWrite[]): 
     for (const [at, { resolve }] of batch.entries()) resolve(replies[at]);
   } catch (error) {
     for (const { reject } of batch) reject(error);
-  }
-}
-
-/** Three servers. A write resolves once a majority has received it. */
-export async function redisWait(peers: Peers, directory: string): Promise<Contender> {
-  const { servers, port } = await startReplicatedRedis(directory);
-  const client = await connectRedis(peers, port);
-  const close = async () => {
-    client.disconnect();
-    await Promise.all(servers.map((server) => server.stop()));
-  };
-  try {
-    const write = await replicatedWriter([client]);
-    const contender: Contender = {
-      name: "Redis WAIT 1",
-      role: "peer",
-      set: (key, value) => write(["set", key, value]),
-      get: (key) => client.get(key),
-      otherCpu: async () => servers.reduce((sum, server) => sum + server.cpu(), 0),
-      close,
-    };
-    await fill(contender);
-    return contender;
-  } catch (error) {
-    await close();
-    throw error;
   }
 }
