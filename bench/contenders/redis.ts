@@ -62,10 +62,10 @@ export async function startRedis(
 export async function connectRedis(
   peers: PackageLoader,
   port: number,
-  { host = LOOPBACK.dial } = {},
+  { host = LOOPBACK.dial, enableAutoPipelining = true } = {},
 ): Promise<RedisClient> {
   const loaded = peers.load("ioredis") as { Redis: ClientClass };
-  const client = new loaded.Redis({ host, port, enableAutoPipelining: true });
+  const client = new loaded.Redis({ host, port, enableAutoPipelining });
   client.on("error", () => {});
   return client;
 }
