@@ -36,7 +36,7 @@ export type PartName =
 
 export const SMALL_DATA: DataSet = { keys: 10_000 };
 const LARGE_DATA: DataSet = { keys: 1_000_000 };
-const LARGE_PART_KEYS = 200_000;
+const LARGE_PART_KEYS = 100_000;
 
 /** The contenders' labels, by their name on the command line. */
 export const CONTENDERS = {
