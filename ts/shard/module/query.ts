@@ -80,12 +80,12 @@ export interface LoadCounter {
 
 /** Counts the load of answers that need no call of `query`. `false`: this argument needs one. */
 export function countValueAnswers(
-  { valueQuery }: ValuePerKey,
+  module: ValuePerKey,
   counter: LoadCounter,
   argument: unknown,
   count: number,
 ): boolean {
-  if (valueQuery === undefined || argument !== valueQuery) return false;
+  if (module.valueQuery === undefined || argument !== module.valueQuery) return false;
   counter.load += count;
   return true;
 }
