@@ -1,5 +1,12 @@
 /** Headline results as Markdown tables and as console lines. */
-import { type Figure, figureOf, ratioToRedis, type ScenarioResult, scenarioOf } from "./results.ts";
+import {
+  type Figure,
+  figureOf,
+  figureOfRedis,
+  ratioToRedis,
+  type ScenarioResult,
+  scenarioOf,
+} from "./results.ts";
 import { CONTENDER_NAMES, CONTENDERS, type ContenderName } from "./scenarios.ts";
 
 /** Formats a number with three significant digits. */
@@ -58,7 +65,6 @@ function cellsOf(result: ScenarioResult, name: ContenderName): Record<string, st
       "p99 vs. Redis": versus("p99"),
       "CPU/request": cpuText,
       "Reads under a lease": percentText(of("localShare")),
-
       ...relay,
     };
   }
@@ -95,8 +101,7 @@ function summaryTable(results: readonly ScenarioResult[]): string[] {
     (name) => !name.endsWith("redis") && entrants.includes(name),
   );
   const rows = results.flatMap((result) => {
-    const redis =
-      figureOf(result, "redis", "perSecond") ?? figureOf(result, "one-redis", "perSecond");
+    const redis = figureOfRedis(result, "perSecond");
     const ratios = others.map((name) => timesText(ratioToRedis(result, name, "perSecond")));
     return redis === null ? [] : [[scenarioOf(result).title, `${numberText(redis)}/s`, ...ratios]];
   });

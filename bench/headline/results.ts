@@ -7,7 +7,6 @@ export interface Round {
   readonly p50: number | null;
   readonly p99: number | null;
   /** Only where reads and writes are mixed. */
-
   readonly writeP99: number | null;
   /** CPU time per operation of all application processes and servers. */
   readonly cpuMicroseconds: number | null;
@@ -55,14 +54,19 @@ export function figureOf(
   return median((rounds[contender] ?? []).map((round) => round[figure]));
 }
 
-/** A contender's median divided by that of the Redis with as many copies of the data. */
+/** The median of the Redis that has as many copies of the data as the other contenders. */
+export function figureOfRedis(result: ScenarioResult, figure: Figure): number | null {
+  const redis = scenarioOf(result).contenders.includes("one-redis") ? "one-redis" : "redis";
+  return figureOf(result, redis, figure);
+}
+
+/** A contender's median divided by that of Redis. */
 export function ratioToRedis(
   result: ScenarioResult,
   contender: ContenderName,
   figure: Figure,
 ): number | null {
-  const redis = scenarioOf(result).contenders.includes("one-redis") ? "one-redis" : "redis";
-  const [own, base] = [figureOf(result, contender, figure), figureOf(result, redis, figure)];
+  const [own, base] = [figureOf(result, contender, figure), figureOfRedis(result, figure)];
   return own === null || base === null || base === 0 ? null : own / base;
 }
 

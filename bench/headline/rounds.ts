@@ -6,7 +6,6 @@ import { keyAt, newValue } from "./data.ts";
 import { relayCpu } from "./delay.ts";
 import type { Application, Deployment } from "./deployment.ts";
 import { merge, quantileOf } from "./histogram.ts";
-
 import type { Timing } from "./plan.ts";
 import type { Round } from "./results.ts";
 import {
