@@ -1,4 +1,5 @@
 /** What a node and a client have in common. */
+import { inspect } from "node:util";
 import { asError, type CallTarget, refuse } from "../calls/call.ts";
 import { CallOrder } from "../calls/transactions/call-order.ts";
 import type { RaftKVEventEmitter } from "../config/logging/events.ts";
@@ -16,6 +17,11 @@ export abstract class Endpoint {
   readonly delays = new CloseDelays();
   /** The unfinished `atomic` operations, and the writes that wait for them. */
   readonly order: CallOrder = new CallOrder((command) => this.delays.followHeld(command));
+
+  /** Keeps the printed form of every handle short. */
+  [inspect.custom](): string {
+    return "[raft-kv node]";
+  }
 
   /** Whatever serves the application's calls at present. */
   protected abstract gatewayIfAny(): Gateway | undefined;

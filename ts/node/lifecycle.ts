@@ -133,9 +133,10 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   private readonly streams: StreamsMonitor;
   private readonly owner: NodeLifecycle | undefined;
   private readonly openEngine: EngineOpener;
-  private options: NodeOptions;
-  private state: State = { name: "inactive" };
-  private activatedSettings: NodeSettings | undefined;
+  // These lead to credentials and values, which a logged handle must not reveal.
+  #options: NodeOptions;
+  #state: State = { name: "inactive" };
+  #activatedSettings: NodeSettings | undefined;
   private keepsProcessAlive = true;
   /** The number of `close` and `deactivate` calls so far. */
   private closeRequests = 0;
@@ -160,8 +161,8 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.owner = owner;
     this.events = owner?.events ?? new RaftKVEventEmitter();
     this.modules = owner?.modules ?? new Map();
-    this.activatedSettings = owner?.activatedSettings;
-    const active = () => (this.state.name === "active" ? this.state.active : undefined);
+    if (owner !== undefined) this.#activatedSettings = owner.#activatedSettings;
+    const active = () => (this.#state.name === "active" ? this.#state.active : undefined);
     const openQueue = (name: string) => parts.openQueue(this, name);
     this.queues = new QueueMonitor(partSource(QUEUE_KIND, () => active()?.keyspaces, openQueue));
     const openStreams = (name: string) => parts.openStreams(this, name);
@@ -171,25 +172,25 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     this.dashboard = new Dashboard({
       ...dashboardSource(active, this.events, () => this.adminPorts()),
       awaited: () =>
-        this.state.name === "activating" ? this.state.core?.cluster.awaited : undefined,
+        this.#state.name === "activating" ? this.#state.core?.cluster.awaited : undefined,
     });
-    this.options = options;
+    this.#options = options;
     this.openEngine = open;
   }
 
   /** The effective settings, or those that `activate` would use. */
   get settings(): NodeSettings {
-    return this.activatedSettings ?? resolveNodeOptions(this.options);
+    return this.#activatedSettings ?? resolveNodeOptions(this.#options);
   }
 
   /** Sets options for the next `activate`. */
   configure(options: NodeOptions): void {
-    if (this.state.name !== "inactive" && this.state.name !== "left") {
+    if (this.#state.name !== "inactive" && this.#state.name !== "left") {
       throw new RaftKVError("NOT_INACTIVE", "configure the node before it is activated");
     }
-    const merged = mergeNodeOptions(this.options, options);
+    const merged = mergeNodeOptions(this.#options, options);
     resolveNodeOptions(merged);
-    this.options = merged;
+    this.#options = merged;
   }
 
   /** Binds or replaces a module, for this and later activations. */
@@ -208,21 +209,21 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   async activate(zone: string, options: NodeOptions | undefined): Promise<void> {
     checkZone(zone);
     const settings = withAbsoluteDataDir(
-      resolveNodeOptions(mergeNodeOptions(this.options, options)),
+      resolveNodeOptions(mergeNodeOptions(this.#options, options)),
     );
     checkPeerPort(settings);
     const { closeRequests } = this;
-    while (this.state.name === "closing" || this.state.name === "left") {
-      if (this.state.name === "closing") await this.state.done;
-      else await this.closeAfterCalls(this.state.client.core);
+    while (this.#state.name === "closing" || this.#state.name === "left") {
+      if (this.#state.name === "closing") await this.#state.done;
+      else await this.closeAfterCalls(this.#state.client.core);
     }
     // A `deactivate` overtaken by `close` would close the newly opened node when it finishes.
-    if (this.state.name === "inactive" && this.leaving) await this.leaving.catch(() => undefined);
+    if (this.#state.name === "inactive" && this.leaving) await this.leaving.catch(() => undefined);
     if (closeRequests !== this.closeRequests) throw callError("CLOSED", "not applied", {});
-    if (this.state.name !== "inactive") {
+    if (this.#state.name !== "inactive") {
       throw new RaftKVError("NOT_INACTIVE", "this node is active already; deactivate it first");
     }
-    this.activatedSettings = settings;
+    this.#activatedSettings = settings;
     await this.activating((state) =>
       settings.shared ? this.openShared(zone, settings, state) : this.open(zone, settings, state),
     );
@@ -238,14 +239,14 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
 
   /** Whether the node is completely closed. */
   get isInactive(): boolean {
-    return this.state.name === "inactive";
+    return this.#state.name === "inactive";
   }
 
   /** Leaves the cluster and closes the node. See `RaftFleet.deactivate`. @throws `NOT_ACTIVE` */
   async deactivate(): Promise<void> {
     this.closeRequests++;
-    if (this.state.name === "closing") return this.state.done;
-    if (this.state.name === "inactive" || this.state.name === "left") this.active();
+    if (this.#state.name === "closing") return this.#state.done;
+    if (this.#state.name === "inactive" || this.#state.name === "left") this.active();
     if (this.settings.shared) {
       if (this.settings.listen === undefined) return this.closeAll();
       const message =
@@ -264,12 +265,12 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   }
 
   private async closeAll(): Promise<void> {
-    if (this.state.name === "activating") await this.cancel(this.state);
-    const { state } = this;
+    if (this.#state.name === "activating") await this.cancel(this.#state);
+    const state = this.#state;
     if (state.name === "closing") {
       await state.draining?.close();
       await state.done;
-      if (this.state !== state.next || state.next.name === "inactive") return;
+      if (this.#state !== state.next || state.next.name === "inactive") return;
       return this.closeAll();
     }
     if (state.name === "left") {
@@ -293,7 +294,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
 
   /** The active node, if there is one. */
   activeCore(): Core | undefined {
-    return this.state.name === "active" ? this.state.active.core : undefined;
+    return this.#state.name === "active" ? this.#state.active.core : undefined;
   }
 
   /** The core that holds this process's replicas, if there is one. */
@@ -302,7 +303,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   }
 
   private get shared(): SharedNode | undefined {
-    const { state } = this;
+    const state = this.#state;
     if (state.name === "activating") return state.shared;
     return state.name === "active" ? state.active.shared : undefined;
   }
@@ -320,7 +321,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** The node, active or still waiting for the fleet's leader. @throws `NOT_ACTIVE` */
   coreToRecover(): Core {
     if (this.shared !== undefined) return this.shared.member.coreToRecover();
-    const { state } = this;
+    const state = this.#state;
     const waiting = state.name === "activating" ? state.core : undefined;
     return waiting?.cluster.isKnown ? waiting : this.core();
   }
@@ -386,7 +387,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   readiness(): Readiness {
     const core = this.activeCore();
     if (core !== undefined) return this.shared?.readiness() ?? readinessOf(core, this.isStarting);
-    const { name } = this.state;
+    const { name } = this.#state;
     return { ready: false, reasons: [`the node ${name === "left" ? "has" : "is"} ${name}`] };
   }
 
@@ -425,18 +426,18 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** The address of the server started by the `admin` option, or `null`. */
   get adminAddress(): string | null {
     if (this.shared !== undefined) return this.shared.adminAddress;
-    return this.state.name === "active" ? (this.state.active.server?.address ?? null) : null;
+    return this.#state.name === "active" ? (this.#state.active.server?.address ?? null) : null;
   }
 
   protected gatewayIfAny(): Gateway | undefined {
-    const { state } = this;
+    const state = this.#state;
     if (state.name === "active") return state.active;
     const ended = state.name === "closing" ? state.next : state;
     return ended.name === "left" ? ended.client : this.delays.gateway;
   }
 
   private active(): Active {
-    const { state } = this;
+    const state = this.#state;
     if (state.name === "active") return state.active;
     const failure = failureOf(state);
     if (failure !== undefined) throw withOutcome(failure, "not applied");
@@ -458,7 +459,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     const cancel = new AbortController();
     const done = Promise.resolve();
     const state: Activating = { name: "activating", done, core: undefined, cancel, failure };
-    this.state = state;
+    this.#state = state;
     state.done = open(state);
     await state.done;
   }
@@ -473,7 +474,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
       this.setActive({ ...gateway, server, service: undefined });
     } catch (error) {
       await server?.close();
-      this.state = { name: "inactive" };
+      this.#state = { name: "inactive" };
       throw error;
     }
   }
@@ -506,7 +507,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
       try {
         await (state.shared ?? core)?.close();
       } finally {
-        this.state = { name: "inactive" };
+        this.#state = { name: "inactive" };
       }
       throw error;
     }
@@ -543,7 +544,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   }
 
   private setActive(active: Active): void {
-    this.state = { name: "active", active };
+    this.#state = { name: "active", active };
     this.dashboard.start();
     active.core.onceFull(() => this.reopenWhenSpaceIsFree(active));
     void active.core.cluster.displacement.displaced.then((why) => this.stopDisplaced(active, why));
@@ -582,7 +583,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   /** Reopens the node once its full disk has free space. */
   private async reopenWhenSpaceIsFree(former: Active): Promise<void> {
     const { settings, storageFailure } = former.core;
-    const isActive = () => this.state.name === "active" && this.state.active === former;
+    const isActive = () => this.#state.name === "active" && this.#state.active === former;
     await this.diskSpace.wait(settings.dataDir, isActive, true);
     if (!isActive()) return;
     await this.activating((state) => this.reopen(former, state), storageFailure);
@@ -599,7 +600,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
       this.setActive({ ...next, server });
     } catch (error) {
       await server?.close();
-      this.state = { name: "inactive" };
+      this.#state = { name: "inactive" };
       const what = "the node could not be reopened; activate it";
       const message = `${what}: ${asError(error).message}`;
       const warning = new RaftKVError("NOT_ACTIVE", message, { cause: error });
@@ -630,7 +631,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
   }
 
   private async leave(): Promise<void> {
-    const { state } = this;
+    const state = this.#state;
     try {
       if (state.name === "activating") await this.cancel(state);
       const core = this.activeCore();
@@ -655,7 +656,7 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
       active.core.warn("could not open a client for the cluster that this node has left", error);
       return undefined;
     });
-    if (this.state !== state) {
+    if (this.#state !== state) {
       await client?.core.close();
       return this.closeAll();
     }
@@ -677,9 +678,9 @@ export class NodeLifecycle extends Endpoint implements AdministeredNode {
     draining?: Core,
   ): Promise<void> {
     const done = shutdown.finally(() => {
-      this.state = next;
+      this.#state = next;
     });
-    this.state = { name: "closing", done, next, draining };
+    this.#state = { name: "closing", done, next, draining };
     await done;
   }
 

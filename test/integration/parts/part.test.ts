@@ -33,3 +33,10 @@ it("explains the kv option when it is invalid or missing", async () => {
     message: expect.stringContaining("{ kv: node.kv }"),
   });
 });
+
+it("blames the name if the options are passed in its place", async () => {
+  await using node = createNode({ dataDir: ":memory:" });
+  await expect(openLocks({ kv: node.kv } as never)).rejects.toMatchObject({
+    code: "INVALID_KEYSPACE_NAME",
+  });
+});

@@ -17,8 +17,9 @@ export type NodeOrClient = NodeLifecycle | ClientConnection;
 export class KeyspaceResolver {
   readonly name: string;
   readonly endpoint: NodeOrClient;
-  private local: LocalKeyspace | undefined;
-  private owner: object | undefined;
+  // These lead to credentials and values, which a logged handle must not reveal.
+  #local: LocalKeyspace | undefined;
+  #owner: object | undefined;
 
   constructor(name: string, endpoint: NodeOrClient) {
     this.name = name;
@@ -37,8 +38,8 @@ export class KeyspaceResolver {
       const details = { keyspace: this.name, outcome: "not applied" } as const;
       throw local.absence() ?? new RaftKVError("NO_SUCH_KEYSPACE", message, details);
     }
-    this.local = local;
-    this.owner = keyspaces;
+    this.#local = local;
+    this.#owner = keyspaces;
     return local;
   }
 
@@ -72,8 +73,10 @@ export class KeyspaceResolver {
   }
 
   private cached(): LocalKeyspace | undefined {
-    const { local, owner } = this;
+    const local = this.#local;
     const { keyspaces } = this.endpoint.gateway();
-    return local !== undefined && owner === keyspaces && local.number >= 0 ? local : undefined;
+    return local !== undefined && this.#owner === keyspaces && local.number >= 0
+      ? local
+      : undefined;
   }
 }

@@ -30,8 +30,8 @@ export async function openKeyspace(
   { hook, policy, raftOptions }: Opening,
   hosted?: BuiltInId,
 ): Promise<void> {
-  const access = await endpoint.access();
   checkKeyspaceName(name);
+  const access = await endpoint.access();
   checkModule(module, hook);
   const fields = checkPolicy(policy);
   checkRaftOptions(raftOptions);

@@ -61,12 +61,13 @@ export type KeyspaceSnapshot<Space> = Space extends string
  */
 export class Snapshot {
   private readonly host: TransactionHost;
-  private readonly pinned: ReadonlyMap<string, PinnedKeyspace>;
+  // It leads to credentials and values, which a logged view must not reveal.
+  readonly #pinned: ReadonlyMap<string, PinnedKeyspace>;
 
   /** @internal Created by `snapshot`. */
   constructor(host: TransactionHost, names: readonly string[], reads: SnapshotReads) {
     this.host = host;
-    this.pinned = new Map(names.map((it) => [it, new PinnedKeyspace(it, host.endpoint, reads)]));
+    this.#pinned = new Map(names.map((it) => [it, new PinnedKeyspace(it, host.endpoint, reads)]));
   }
 
   /**
@@ -112,7 +113,7 @@ export class Snapshot {
   pin(keyspace: unknown): AnyKeyspace {
     const handle = handleOf(this.host, keyspace);
     const { name } = handle;
-    const pinned = this.pinned.get(name);
+    const pinned = this.#pinned.get(name);
     if (pinned !== undefined) {
       handle.findFor(this.host.endpoint, "snapshot");
       return pinned;

@@ -28,17 +28,20 @@ const PENDING_CALLS_POLL_MS = 5;
 export class ClientConnection extends Endpoint {
   readonly isClient = true;
   readonly events: RaftKVEventEmitter;
-  readonly settings: NodeSettings;
-  private readonly opened: Gateway;
-  private readonly keyspaces: ClientKeyspaces;
+  // These lead to credentials and values, which a logged handle must not reveal.
+  readonly #opened: Gateway;
+  readonly #keyspaces: ClientKeyspaces;
   private closing: Promise<void> | undefined;
 
   private constructor(opened: Gateway, routes: RouteClient) {
     super();
     this.events = opened.core.events;
-    this.settings = opened.core.settings;
-    this.opened = opened;
-    this.keyspaces = new ClientKeyspaces(opened.core, opened.keyspaces, routes);
+    this.#opened = opened;
+    this.#keyspaces = new ClientKeyspaces(opened.core, opened.keyspaces, routes);
+  }
+
+  get settings(): NodeSettings {
+    return this.#opened.core.settings;
   }
 
   /** Resolves once a seed has sent the first routes. */
@@ -92,7 +95,7 @@ export class ClientConnection extends Endpoint {
   /** The operations on whole keyspaces. @throws `CLOSED` */
   remote(): ClientKeyspaces {
     this.gateway();
-    return this.keyspaces;
+    return this.#keyspaces;
   }
 
   /** Like `remote`, but yields if due. */
@@ -117,26 +120,26 @@ export class ClientConnection extends Endpoint {
   }
 
   readiness(): Readiness {
-    if (this.closing === undefined) return this.keyspaces.readiness();
+    if (this.closing === undefined) return this.#keyspaces.readiness();
     return { ready: false, reasons: ["the client is closed"] };
   }
 
   ref(): void {
-    if (this.closing === undefined) this.opened.core.engine.ref();
+    if (this.closing === undefined) this.#opened.core.engine.ref();
   }
 
   unref(): void {
-    if (this.closing === undefined) this.opened.core.engine.unref();
+    if (this.closing === undefined) this.#opened.core.engine.unref();
   }
 
   /** Idempotent, also for concurrent calls. */
   close(): Promise<void> {
-    this.closing ??= this.delays.before(this.opened, () => disconnect(this.opened.core));
+    this.closing ??= this.delays.before(this.#opened, () => disconnect(this.#opened.core));
     return this.closing;
   }
 
   protected gatewayIfAny(): Gateway | undefined {
-    return this.closing === undefined ? this.opened : this.delays.gateway;
+    return this.closing === undefined ? this.#opened : this.delays.gateway;
   }
 }
 
