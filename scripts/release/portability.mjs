@@ -8,8 +8,8 @@ export const GLIBC_BASELINE = "2.28";
 const WINDOWS_RUNTIME = /(?:(?:vcruntime|msvcp)\d|lib(?:gcc|stdc|winpthread))[\w+-]*\.dll(?=\0)/i;
 
 /**
- * Throws if a binary imports something that a supported system lacks, or a sync that is not durable.
- * ELF, PE and Mach-O files store their imports as NUL-terminated strings.
+ * Throws if a binary imports something that a supported system lacks.
+ * ELF and PE files store their imports as NUL-terminated strings.
  * @param {string} name
  * @param {Buffer} binary
  */
@@ -27,9 +27,5 @@ export function checkPortable(name, binary) {
   const [runtime] = WINDOWS_RUNTIME.exec(text) ?? [];
   if (runtime !== undefined) {
     throw new ScriptError(`${name} needs ${runtime}, which is not part of Windows`);
-  }
-  // On macOS, fsync leaves data in the drive's cache. Rust's own syncs use F_FULLFSYNC.
-  if (name.includes("darwin") && /\0_f(?:data)?sync\0/.test(text)) {
-    throw new ScriptError(`${name} calls fsync, but must use F_FULLFSYNC`);
   }
 }

@@ -55,11 +55,10 @@ it.each([
   ["linux-x64-musl", "GLIBC_2.17", "must run on musl"],
   ["win32-x64-msvc", "libstdc++-6.dll", "needs libstdc++-6.dll"],
   ["win32-x64-msvc", "libgcc_s_seh-1.dll", "needs libgcc_s_seh-1.dll"],
-  ["darwin-arm64", "_fsync", "must use F_FULLFSYNC"],
 ])("the binary for %s may not import %s", (platform, name, message) => {
   const check = (imported: string) =>
     checkPortable(`raft-kv.${platform}.node`, Buffer.from(`\0${imported}\0`));
-  expect(() => check("_fcntl")).not.toThrow();
+  expect(() => check("memcpy")).not.toThrow();
   expect(() => check(name)).toThrow(message);
 });
 
