@@ -13,6 +13,8 @@ import { ScriptError } from "../steps.mjs";
 const ZONES = ["a", "b", "c"];
 /** Acknowledged writes between two steps of the test. */
 const WRITES_PER_STEP = 30;
+/** Writes that may follow those. More would keep an emulated member from ever catching up. */
+const EXTRA_WRITES_MAX = 60;
 /** Value sizes that the log stores in its database, and in files of their own. */
 const VALUE_BYTES = [20, 5_000];
 /** Generous, because an emulated Node.js can take a minute to start. */
@@ -105,6 +107,7 @@ export async function testCrashes(node, project) {
     for (const member of members) {
       await load.advance();
       await member.answer("hasErased", null, Boolean);
+      await load.advance();
       await member.kill();
       await load.advance();
       await member.start();
@@ -134,9 +137,11 @@ export async function testCrashes(node, project) {
 function startLoad(members) {
   /** @type {Map<string, string>} */
   const acknowledged = new Map();
+  let wanted = 0;
   let isStopped = false;
   const writers = members.map(async (member) => {
     for (let count = 0; !isStopped; count++) {
+      while (!isStopped && acknowledged.size >= wanted + EXTRA_WRITES_MAX) await sleep(POLL_MS);
       const key = `${member.zone}${count}`;
       const value = key.padEnd(Number(VALUE_BYTES[count % VALUE_BYTES.length]), key);
       await member.call("set", [key, value]).then(
@@ -148,7 +153,7 @@ function startLoad(members) {
   return {
     acknowledged,
     advance() {
-      const wanted = acknowledged.size + WRITES_PER_STEP;
+      wanted = acknowledged.size + WRITES_PER_STEP;
       return until("writes to succeed", async () => acknowledged.size >= wanted);
     },
     async stop() {
