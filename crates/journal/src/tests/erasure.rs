@@ -1,6 +1,7 @@
 //! Erasure removes the bytes of dead records from all files, and loses no live one.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,9 +22,10 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 /// The files with entries of group 7, by their first path component.
 fn holders(data: &Path) -> Vec<String> {
-    let has_entry = |path: &PathBuf| {
-        let bytes = fs::read(path).unwrap();
-        String::from_utf8_lossy(&bytes).contains("/0;7/")
+    let has_entry = |path: &PathBuf| match fs::read(path) {
+        // After a failed erasure, the writer goes on to delete the chunk files that it has emptied.
+        Err(error) if error.kind() == ErrorKind::NotFound => false,
+        bytes => String::from_utf8_lossy(&bytes.unwrap()).contains("/0;7/"),
     };
     let name = |path: PathBuf| {
         let first = path.strip_prefix(data).unwrap().iter().next().unwrap();
