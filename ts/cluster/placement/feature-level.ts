@@ -8,7 +8,7 @@
  * | 2 | 0.3.0 | feature levels, and jobs with values that are not JSON |
  * | 3 | 0.4.0 | the automatic policy, read leases of clients, job limits, operations by prefix |
  * | 4 | 0.5.0 | segments of idempotency keys, levels that leave transactions off, the directory's `convert` command, a policy's `kind`, the fleet's record of restore points |
- * | 5 | 0.6.0 | indexes with an `{ each }` field, and shared groups |
+ * | 5 | 0.6.0 | indexes with an `{ each }` field, which streams use, and shared groups |
  *
  * Levels below that of the previous release remain in stored fleet state: in logs, and for nodes that have been
  * down since an upgrade that stopped all nodes.
