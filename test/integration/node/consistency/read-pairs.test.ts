@@ -13,8 +13,11 @@ import { collect } from "../support/waiting.ts";
 
 const HOUR_MS = 3_600_000;
 const ONE_SHARD = { maxShards: 1 };
-/** Ends a wait for the engines, which have their own threads. */
-const BLOCKS_MAX = 5_000;
+/**
+ * Ends a wait for a write that needs the blocked event loop after all, such as a put during a pause.
+ * After 1.5 s, another node would take over the leadership.
+ */
+const BLOCK_MS_MAX = 1_000;
 
 /** Reads whether a key exists. */
 type Path = (store: Store, key: string) => Promise<boolean>;
@@ -72,7 +75,8 @@ async function propose(): Promise<void> {
 /** Blocks the event loop of all nodes until a node's engine has applied more changes. */
 function blockUntilChanged(node: TestNode, shard: string, before: number): void {
   const cell = new Int32Array(new SharedArrayBuffer(4));
-  for (let left = BLOCKS_MAX; left > 0 && replicaOf(node, shard).changes <= before; left--)
+  const end = performance.now() + BLOCK_MS_MAX;
+  while (performance.now() < end && replicaOf(node, shard).changes <= before)
     Atomics.wait(cell, 0, 0, 1);
 }
 
@@ -84,8 +88,8 @@ async function createUnnoticed(
 ): Promise<{ done: Promise<unknown> }> {
   const leader = storeOn("leader");
   const shard = replicaOf(nodes.leader, "s_0").machine as NativeShard;
-  if (by === "put") await expect.poll(() => shard.takesPuts).toBe(true);
   await leader.get(key);
+  if (by === "put") await expect.poll(() => shard.takesPuts).toBe(true);
   const { changes } = replicaOf(nodes.leader, "s_0");
   const done = by === "put" ? leader.set(key, 1) : leader.increment(key);
   void leader.get(key);
