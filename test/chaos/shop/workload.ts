@@ -112,6 +112,7 @@ export class Workload {
       : () => checkShop(shop, identity.journal);
     const caller: Caller = {
       ...identity,
+      isMixed: settings.isMixed,
       shop,
       now,
       metrics: () => node.metrics(),
