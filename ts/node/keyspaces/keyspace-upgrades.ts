@@ -41,6 +41,10 @@ interface Registry {
   find(name: string): { readonly module: ValuePerKey | undefined } | undefined;
 }
 
+function declares(module: ValuePerKey | undefined, { name }: StoredIndex): boolean {
+  return Object.hasOwn(module?.indexes ?? {}, name);
+}
+
 /** Tells callers and leaders whether a rollout affects a keyspace's indexes. */
 export class KeyspaceUpgrades {
   private readonly core: Core;
@@ -105,9 +109,13 @@ export class KeyspaceUpgrades {
    * The number of hashes whose leaders run another `upgrade` than this process, and have values whose
    * terms this one changes. Returns at once unless there may be such leaders.
    */
-  async uncoveredHashes(keyspace: KeyspaceEntry, index: StoredIndex): Promise<number> {
+  async uncoveredHashes(
+    keyspace: KeyspaceEntry,
+    index: StoredIndex,
+    leaders: readonly UpgradeStamp[] = [],
+  ): Promise<number> {
     const { name } = keyspace;
-    const own = this.upgradeOf(name);
+    const own = this.upgradeOf(name, index, leaders);
     if (own === undefined || this.members(name).every(({ id }) => id === own.id)) {
       this.audits.delete(name);
       return 0;
@@ -170,9 +178,11 @@ export class KeyspaceUpgrades {
   }
 
   /** The audit that a leader's reply needs, if that leader runs another `upgrade` than this process. */
-  auditFor(keyspace: KeyspaceEntry, index: StoredIndex, leader?: string): UpgradeAudit | null {
-    const own = this.upgradeOf(keyspace.name);
-    return own === undefined || own.id === leader ? null : this.auditOf(keyspace, index, own);
+  auditFor(keyspace: KeyspaceEntry, index: StoredIndex, leader: UpgradeStamp): UpgradeAudit | null {
+    const own = this.upgradeOf(keyspace.name, index, [leader]);
+    return own === undefined || own.id === leader.upgrade
+      ? null
+      : this.auditOf(keyspace, index, own);
   }
 
   private auditOf(keyspace: KeyspaceEntry, index: StoredIndex, own: ModelUpgrade): UpgradeAudit {
@@ -190,11 +200,18 @@ export class KeyspaceUpgrades {
     return audit;
   }
 
-  /** The `upgrade` by which this process judges indexes, if not by that of the leaders. */
-  private upgradeOf(keyspace: string): ModelUpgrade | undefined {
+  /** The `upgrade` by which this process judges an index, if not by that of the leaders. */
+  private upgradeOf(
+    keyspace: string,
+    index: StoredIndex,
+    leaders: readonly UpgradeStamp[],
+  ): ModelUpgrade | undefined {
     const { core, registry } = this;
-    const own = registry.find(keyspace)?.module?.modelUpgrade;
+    const module = registry.find(keyspace)?.module;
+    const own = module?.modelUpgrade;
     if (own === undefined || !isClientNode(core.nodeId) || core.sharedMember) return own;
+    // A model with other indexes is another release, even if no member runs it yet.
+    if (declares(module, index) && leaders.some((it) => it.isUndeclared)) return own;
     // A client's bundler may have changed the text of the members' function.
     const isKnown = this.members(keyspace).some(({ id }) => id === own.id);
     return isKnown || !this.hasAny(keyspace) ? own : undefined;
@@ -202,12 +219,9 @@ export class KeyspaceUpgrades {
 
   /** Whether this process still relies on an index that a leader's release has retired. */
   isLeftBehind({ name }: KeyspaceEntry, index: StoredIndex, leader: UpgradeStamp): boolean {
-    if (!leader.isRetired || !this.declares(name, index)) return false;
-    return leader.upgrade !== this.registry.find(name)?.module?.modelUpgrade?.id;
-  }
-
-  private declares(keyspace: string, { name }: StoredIndex): boolean {
-    return Object.hasOwn(this.registry.find(keyspace)?.module?.indexes ?? {}, name);
+    const module = this.registry.find(name)?.module;
+    if (!leader.isRetired || !declares(module, index)) return false;
+    return leader.upgrade !== module?.modelUpgrade?.id;
   }
 
   /** The error for an index that a rollout keeps from being ready. */
@@ -224,16 +238,19 @@ export class KeyspaceUpgrades {
     return shareable(new RaftKVError("INDEX_NOT_READY", message, details));
   }
 
-  /** The view of a keyspace's shards on this member. */
-  forShards(name: string): ClusterUpgrades {
+  /**
+   * The view of a shard on this member. `running` returns the shard's module, which is the previous
+   * one while a new binding waits for read leases to end.
+   */
+  forShard(name: string, running: () => ValuePerKey): ClusterUpgrades {
     const seemsVerified = (id: string) => {
       const keyspace = this.entry(name);
       return sharedUpgrade(this.members(name)) === id && !!keyspace && this.isVerified(keyspace);
     };
-    /** The keyspace, if it has an index that this member's module does not declare. */
+    /** The keyspace, if it has an index that the shard's module does not declare. */
     const dropping = (number: number) => {
       const [keyspace, index] = this.indexOf(name, number) ?? [];
-      return index && !this.declares(name, index) ? keyspace : undefined;
+      return index && !declares(running(), index) ? keyspace : undefined;
     };
     return {
       seemsVerified,
@@ -244,7 +261,7 @@ export class KeyspaceUpgrades {
         return (
           !!keyspace &&
           !!index &&
-          !this.declares(name, index) &&
+          !declares(running(), index) &&
           this.isBeingReplaced(keyspace, index)
         );
       },
@@ -257,6 +274,7 @@ export class KeyspaceUpgrades {
         if (keyspace !== undefined && keyspace.settings[`retired:${number}`] !== id)
           void this.set(name, { [`retired:${number}`]: id });
       },
+      isUndeclared: (number) => dropping(number) !== undefined,
       hasRetired: (id, number, isAffected) => {
         const keyspace = dropping(number);
         return !!keyspace && (isAffected || keyspace.settings[`retired:${number}`] === id);

@@ -351,7 +351,7 @@ export class Listing {
     let uncovered = 0;
     if (index && replies.some((it) => upgrades.isLeftBehind(keyspace, index, it)))
       uncovered = HASH_END;
-    else if (isAudited) uncovered = await upgrades.uncoveredHashes(keyspace, index);
+    else if (isAudited) uncovered = await upgrades.uncoveredHashes(keyspace, index, replies);
     return {
       progress: Math.max(0, indexed - uncovered) / HASH_END,
       isBlocked: isWaiting || uncovered > 0,
@@ -394,9 +394,9 @@ export class Listing {
   ): Promise<boolean> {
     const { upgrades } = this.directory;
     if (index === undefined) return true;
-    const { start, end, upgrade } = reply;
+    const { start, end } = reply;
     if (upgrades.isLeftBehind(keyspace, index, reply)) throw upgrades.notConverted(keyspace, index);
-    const audit = upgrades.auditFor(keyspace, index, upgrade);
+    const audit = upgrades.auditFor(keyspace, index, reply);
     if (audit === null) return true;
     const auditing = audit.uncoveredHashes({ start, end });
     const uncovered = await within(auditing, totalTimeoutMs(call), call.signal);

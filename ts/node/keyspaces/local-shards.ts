@@ -39,7 +39,7 @@ const READ_LEASE_MS_MAX = 300;
 interface Registry {
   readonly byName: ReadonlyMap<string, LocalKeyspace>;
   readonly directory: DirectoryState | undefined;
-  readonly upgrades: Pick<KeyspaceUpgrades, "forShards">;
+  readonly upgrades: Pick<KeyspaceUpgrades, "forShard">;
 }
 
 /** Builds shards, and gives them their keyspace's module, hook and settings. */
@@ -66,8 +66,8 @@ export class LocalShards {
     const place = createNodeContext(this.core, group, name);
     const hashOf = (key: Uint8Array) =>
       keyspace.number < 0 ? null : place.engine.hashKey(keyspace.number, key);
-    const upgrades = this.registry.upgrades.forShards(name);
-    const shard = new NativeShard({
+    const upgrades = this.registry.upgrades.forShard(name, () => shard.boundModule);
+    const shard: NativeShard = new NativeShard({
       ...common,
       index,
       followers,

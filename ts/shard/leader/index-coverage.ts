@@ -88,9 +88,11 @@ export class IndexCoverage {
   stamp(index: number): UpgradeStamp | null {
     if (this.upgrade === undefined) return null;
     const { id } = this.upgrade;
+    const { cluster } = this.context;
+    if (!cluster.isUndeclared(index)) return { upgrade: id };
     const isAffected = this.progress.get(index)?.isAffected === true;
-    const isRetired = this.context.cluster.hasRetired(id, index, isAffected);
-    return isRetired ? { upgrade: id, isRetired } : { upgrade: id };
+    const isRetired = cluster.hasRetired(id, index, isAffected);
+    return { upgrade: id, isUndeclared: true, ...(isRetired && { isRetired }) };
   }
 
   /** The hash below which an index's entries are those of the upgraded values. */

@@ -91,6 +91,7 @@ const NO_UPGRADES: ClusterUpgrades = {
   isBlocked: async () => false,
   seemsVerified: () => false,
   affects: () => undefined,
+  isUndeclared: () => false,
   hasRetired: () => false,
   coversOtherReleases: async () => true,
 };
@@ -164,7 +165,7 @@ export class NativeShard extends NativeMachine implements HostedShard {
   groupHold: RestoreHold | null = null;
   private readonly hasClaim: NativeShardOptions["hasClaim"];
   /** The module as it was bound, and the variant of it that runs. */
-  private boundModule: ValuePerKey;
+  boundModule: ValuePerKey;
   module: ValuePerKey;
   private readonly engine: NativeEngine;
   private readonly runner: CommandRunner;

@@ -292,6 +292,8 @@ export interface KeySelection extends HashRange, KeyBounds {
 export interface UpgradeStamp {
   /** Identifies the `upgrade` whose results the index covers, if the replica's module has one. */
   readonly upgrade?: string;
+  /** The module does not declare the index. */
+  readonly isUndeclared?: true;
   /** That `upgrade` changes the index's terms, and the module does not declare the index. */
   readonly isRetired?: true;
 }

@@ -1,8 +1,9 @@
 /** Indexes on a model with `upgrade`, while members run different releases, reshard or die. */
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
 import { HASH_END } from "../../../../ts/base/limits.ts";
-import { openStore, type RaftKVNode } from "../../../../ts/index.ts";
+import { defineModel, openStore, type RaftKVNode } from "../../../../ts/index.ts";
 import { Listing } from "../../../../ts/node/keyspaces/listing.ts";
+import { LocalShards } from "../../../../ts/node/keyspaces/local-shards.ts";
 import { UniqueIndexes } from "../../../../ts/node/keyspaces/unique-indexes.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { KeyRewriter } from "../../../../ts/shard/leader/write/key-rewriter.ts";
@@ -23,6 +24,7 @@ import {
   New,
   newRelease,
   Old,
+  type OldUser,
   PATIENT,
   renamed,
   type User,
@@ -204,6 +206,41 @@ it("refuses a client's index that the members' release has emptied", async () =>
   // This leader has never seen a value with the field.
   await lead("served", b);
   await expect(mail.count()).rejects.toMatchObject({ ...NOT_READY, index: "mail" });
+
+  // Its shards keep the previous module until their read leases have ended.
+  const leases = Promise.withResolvers<void>();
+  const ending = vi.spyOn(LocalShards.prototype, "endReadLeases");
+  ending.mockReturnValueOnce(leases.promise);
+  const rollingBack = deploy(b, "served", lagging);
+  await expect.poll(() => ending).toHaveBeenCalled();
+  const counting = mail.count().finally(leases.resolve);
+  await expect(counting).rejects.toMatchObject({ ...NOT_READY, index: "mail" });
+  await rollingBack;
+});
+
+it("refuses the index of a client that is deployed before all members", async () => {
+  await startOld("early", 20);
+  const former = defineModel({
+    initial: (_key: string | number): OldUser => ({ visits: 0 }),
+    upgrade: (user: OldUser) => user,
+    commands: {},
+    queries: {},
+  });
+  for (const node of cluster.nodes) await deploy(node, "early", former as never);
+  for (const field of ["email", "city"]) await a.kv.createIndex("early", field, [field]);
+  const client = await newClient([a.address], { insecure: true });
+  const next = { ...New, indexes: { email: ["email"], city: ["city"] } };
+  const users = await client.kv.openKeyspace("early", next);
+  const email = users.index("email");
+  await expect(email.count()).rejects.toMatchObject(NOT_READY);
+  await expect(email.list()).rejects.toMatchObject(NOT_READY);
+  await expect(
+    client.kv.snapshot([users], (at) => at.keyspace(users).index("email").list()),
+  ).rejects.toMatchObject(NOT_READY);
+  expect(await email.status()).toMatchObject({ isReady: false });
+  expect(await users.index("city").count()).toBe(20);
+  for (const node of cluster.nodes) await deploy(node, "early", next as never);
+  await expect.poll(() => email.count().catch(() => null)).toBe(20);
 });
 
 it("converts through writes, a split, a merge and the death of the builder", async () => {

@@ -36,6 +36,7 @@ async function leader() {
       isBlocked: async () => false,
       seemsVerified: () => true,
       affects: () => undefined,
+      isUndeclared: () => false,
       hasRetired: () => false,
       coversOtherReleases: async () => true,
     },
