@@ -109,13 +109,20 @@ export class KeyspaceUpgrades {
    * The number of hashes whose leaders run another `upgrade` than this process, and have values whose
    * terms this one changes. Returns at once unless there may be such leaders.
    */
-  async uncoveredHashes(
+  uncoveredHashes(
     keyspace: KeyspaceEntry,
     index: StoredIndex,
     leaders: readonly UpgradeStamp[] = [],
   ): Promise<number> {
+    return this.uncoveredFor(keyspace, index, this.upgradeOf(keyspace.name, index, leaders));
+  }
+
+  private async uncoveredFor(
+    keyspace: KeyspaceEntry,
+    index: StoredIndex,
+    own: ModelUpgrade | undefined,
+  ): Promise<number> {
     const { name } = keyspace;
-    const own = this.upgradeOf(name, index, leaders);
     if (own === undefined || this.members(name).every(({ id }) => id === own.id)) {
       this.audits.delete(name);
       return 0;
@@ -282,7 +289,7 @@ export class KeyspaceUpgrades {
       coversOtherReleases: async (number) => {
         const [keyspace, index] = this.indexOf(name, number) ?? [];
         if (!keyspace || !index) return false;
-        return this.uncoveredHashes(keyspace, index).then(
+        return this.uncoveredFor(keyspace, index, running().modelUpgrade).then(
           (hashes) => hashes === 0,
           () => false,
         );

@@ -218,6 +218,26 @@ it("refuses a client's index that the members' release has emptied", async () =>
   await rollingBack;
 });
 
+it("admits no duplicate while a rolled-back leader still runs the new release", async () => {
+  const old = await startOld("returning", 1);
+  await deploy(a, "returning", New);
+  const isOnFirst = (await a.kv.listKeysInShard("returning_0")).length > 0;
+  await lead("returning", ...(isOnFirst ? [c, a] : [a, c]));
+  const leases = Promise.withResolvers<void>();
+  const ending = vi.spyOn(LocalShards.prototype, "endReadLeases");
+  ending.mockReturnValueOnce(leases.promise);
+  const rollingBack = deploy(a, "returning", Old);
+  await expect.poll(() => ending).toHaveBeenCalled();
+  const takers = range(0, 8).map((at) => old.at(`taker ${at}`));
+  const outcomes = await Promise.allSettled(
+    takers.map((it) => it.address("0@", { retry: 0, timeout: 1_000 })),
+  );
+  leases.resolve();
+  await rollingBack;
+  expect(outcomes.map(({ status }) => status)).toContain("rejected");
+  for (const taker of takers) expect((await taker.get()) ?? {}).not.toHaveProperty("email");
+});
+
 it("refuses the index of a client that is deployed before all members", async () => {
   await startOld("early", 20);
   const former = defineModel({
