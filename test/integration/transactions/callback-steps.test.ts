@@ -64,7 +64,7 @@ afterAll(() => cluster.close());
 /** Creates an article that all replicas have. */
 async function newArticle(left: number, keyspace = "stock"): Promise<string> {
   const article = `article ${articles++}`;
-  await leader.kv.command(keyspace, article, { add: left }, PATIENT);
+  expect(await leader.kv.command(keyspace, article, { add: left }, PATIENT)).toBe(left);
   for (const { kv } of cluster.nodes) {
     const read = () => kv.query(keyspace, article, "left", { consistency: "stale" });
     await eventually("the replica's value", async () => (await read()) === left);

@@ -52,10 +52,10 @@ export interface ClusterUpgrades {
   seemsVerified(id: string): boolean;
   /** Reports that this `upgrade` changes the terms of a stored value. */
   affects(id: string, index: number): void;
-  /** Whether the shard's module does not declare the index. */
-  isUndeclared(index: number): boolean;
   /** Whether it does so here or has elsewhere, and the module does not declare the index. */
   hasRetired(id: string, index: number, isAffected: boolean): boolean;
+  /** Whether the shard's module does not declare the index. */
+  isUndeclared(index: number): boolean;
   /** Whether an index also covers the shards whose leaders run another `upgrade`. */
   coversOtherReleases(index: number): Promise<boolean>;
 }
