@@ -108,6 +108,20 @@ it("splits and merges shards and adds nodes while serving", async () => {
   await expectCode(() => cluster.split("counters", "nothing_0"), "NO_SUCH_SHARD");
 });
 
+it("settles only once a leader that opened a keyspace last leads again", async () => {
+  const open = (node: TestNode, name: string) => node.kv.openKeyspace(name, counterModule);
+  await using cluster = await createTestCluster({ start: (node) => open(node, "first") });
+  await cluster.settled();
+  const preferred = await cluster.leaderOf("first_0");
+  for (const name of ["a", "b", "c", "d", "e"]) {
+    for (const node of others(cluster, preferred)) await open(node, name);
+    expect(await cluster.leaderOf(`${name}_0`)).not.toBe(preferred);
+    await open(preferred, name);
+    await cluster.settled();
+    expect(await cluster.leaderOf(`${name}_0`)).toBe(preferred);
+  }
+});
+
 it("fails over from a partitioned leader and heals", async () => {
   await using cluster = await createTestCluster({ start: openCounters });
   await cluster.settled();

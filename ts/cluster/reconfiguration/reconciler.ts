@@ -135,6 +135,17 @@ export class MembershipReconciler {
     this.nodes = nodes;
   }
 
+  /** Whether this node leads a group that it is about to hand to a better leader. */
+  isHandingOver(): boolean {
+    const { node, fleet, leads, isCut, reachable } = this.ports;
+    if (isCut(node)) return false;
+    const mayTakeOver = (one: number) => reachable(one) && !this.transferBackoff.has(one);
+    for (const group of fleet().groups.raftGroups()) {
+      if (leads(group.id) && this.betterLeadersOf(group).some(mayTakeOver)) return true;
+    }
+    return false;
+  }
+
   private tick(): void {
     if (this.stopped) return;
     this.fleetChanged();
@@ -156,9 +167,14 @@ export class MembershipReconciler {
 
   /** Encodes the inputs whose change makes a converged group due again. */
   private fingerprint(group: FleetGroup): number {
+    const { node, isCut } = this.ports;
+    const hasBetter = this.betterLeadersOf(group).length > 0;
+    return group.version * 4 + (isCut(node) ? 2 : 0) + (hasBetter ? 1 : 0);
+  }
+
+  private betterLeadersOf(group: FleetGroup): number[] {
     const { node, fleet, isCut, relieves } = this.ports;
-    const better = betterLeaders({ node, fleet: fleet(), group, isCut, relieves });
-    return group.version * 4 + (isCut(node) ? 2 : 0) + (better.length > 0 ? 1 : 0);
+    return betterLeaders({ node, fleet: fleet(), group, isCut, relieves });
   }
 
   private isDue(group: FleetGroup): boolean {

@@ -49,7 +49,7 @@ export class ClusterController {
   readonly load: LoadReporter;
   private readonly core: ControllerContext;
   private readonly optionOverrides: GroupOptionOverrides;
-  private readonly membership: MembershipReconciler;
+  readonly membership: MembershipReconciler;
   private readonly monitor: NodeMonitor;
   private readonly partitions: PartitionDetector;
   private readonly orphans: OrphanCleaner;

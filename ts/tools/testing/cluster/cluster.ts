@@ -262,8 +262,8 @@ export class TestCluster<out Node extends TestNode = TestNode> implements AsyncD
   }
 
   /**
-   * Waits until all running nodes reach each other, every group has a leader, and no replica is
-   * moving. Use it after a start, `restart` or `heal`.
+   * Waits until all running nodes reach each other, every group has a leader, and no replica or
+   * leader is moving. Use it after a start, `restart` or `heal`, or after opening a keyspace.
    *
    * @throws `TIMEOUT` after the cluster's `timeout`.
    */
@@ -271,6 +271,7 @@ export class TestCluster<out Node extends TestNode = TestNode> implements AsyncD
     const look = async () => {
       const running = this.members.filter((node) => node.running);
       const seen = await Promise.all(running.map((node) => this.isSettled(node, running)));
+      if (running.some((node) => node.isHandingOver)) return false;
       return running.length > 0 && seen.every((settled) => settled);
     };
     await this.until("the cluster to settle", look);

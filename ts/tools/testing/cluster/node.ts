@@ -90,6 +90,11 @@ export class ClusterNode extends Node implements TestNode {
     return this.endpoint.activeCore() !== undefined;
   }
 
+  /** Whether it leads a group only until the preferred leader has taken over. */
+  get isHandingOver(): boolean {
+    return this.endpoint.activeCore()?.controller.membership.isHandingOver() === true;
+  }
+
   get name(): string {
     return `node-${this.id.toString(36)}`;
   }
