@@ -281,10 +281,11 @@ export class KeyspaceUpgrades {
         if (keyspace !== undefined && keyspace.settings[`retired:${number}`] !== id)
           void this.set(name, { [`retired:${number}`]: id });
       },
-      isUndeclared: (number) => dropping(number) !== undefined,
-      hasRetired: (id, number, isAffected) => {
+      stamp: (upgrade, number, isAffected) => {
         const keyspace = dropping(number);
-        return !!keyspace && (isAffected || keyspace.settings[`retired:${number}`] === id);
+        if (keyspace === undefined) return { upgrade };
+        const isRetired = isAffected || keyspace.settings[`retired:${number}`] === upgrade;
+        return { upgrade, isUndeclared: true, ...(isRetired && { isRetired }) };
       },
       coversOtherReleases: async (number) => {
         const [keyspace, index] = this.indexOf(name, number) ?? [];

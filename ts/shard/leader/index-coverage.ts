@@ -87,12 +87,8 @@ export class IndexCoverage {
   /** What replies about an index say of the module's `upgrade`, or `null` if it has none. */
   stamp(index: number): UpgradeStamp | null {
     if (this.upgrade === undefined) return null;
-    const { id } = this.upgrade;
-    const { cluster } = this.context;
-    if (!cluster.isUndeclared(index)) return { upgrade: id };
     const isAffected = this.progress.get(index)?.isAffected === true;
-    const isRetired = cluster.hasRetired(id, index, isAffected);
-    return { upgrade: id, isUndeclared: true, ...(isRetired && { isRetired }) };
+    return this.context.cluster.stamp(this.upgrade.id, index, isAffected);
   }
 
   /** The hash below which an index's entries are those of the upgraded values. */

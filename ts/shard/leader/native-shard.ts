@@ -91,8 +91,7 @@ const NO_UPGRADES: ClusterUpgrades = {
   isBlocked: async () => false,
   seemsVerified: () => false,
   affects: () => undefined,
-  isUndeclared: () => false,
-  hasRetired: () => false,
+  stamp: (upgrade) => ({ upgrade }),
   coversOtherReleases: async () => true,
 };
 

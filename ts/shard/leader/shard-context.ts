@@ -4,7 +4,7 @@ import type { NativeEngine } from "../../replica/addon/engine-types.ts";
 import type { SessionId } from "../../replica/machine/native-machine.ts";
 import type { CacheEvictor } from "../cache/key-cache.ts";
 import type { Callers, SendResults, Submitter } from "../commands/calls.ts";
-import type { SpooledKeys } from "../protocol/requests.ts";
+import type { SpooledKeys, UpgradeStamp } from "../protocol/requests.ts";
 import type {
   RecoverRequest,
   ResolveRequest,
@@ -52,10 +52,8 @@ export interface ClusterUpgrades {
   seemsVerified(id: string): boolean;
   /** Reports that this `upgrade` changes the terms of a stored value. */
   affects(id: string, index: number): void;
-  /** Whether it does so here or has elsewhere, and the module does not declare the index. */
-  hasRetired(id: string, index: number, isAffected: boolean): boolean;
-  /** Whether the shard's module does not declare the index. */
-  isUndeclared(index: number): boolean;
+  /** What a reply about an index says of this `upgrade`. `isAffected`: it changes terms in this shard. */
+  stamp(id: string, index: number, isAffected: boolean): UpgradeStamp;
   /** Whether an index also covers the shards whose leaders run another `upgrade`. */
   coversOtherReleases(index: number): Promise<boolean>;
 }

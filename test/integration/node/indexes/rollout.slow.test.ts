@@ -64,6 +64,21 @@ function deploy<Model extends typeof Old | typeof New>(node: TestNode, name: str
   return node.kv.openKeyspace(name, model as typeof New, { policy });
 }
 
+/** Runs `work` while the shards keep their previous module, because read leases have yet to end. */
+async function whileLeasesEnd<T>(rebind: () => Promise<unknown>, work: () => Promise<T>) {
+  const leases = Promise.withResolvers<void>();
+  const ending = vi.spyOn(LocalShards.prototype, "endReadLeases");
+  ending.mockReturnValueOnce(leases.promise);
+  const rebinding = rebind();
+  await expect.poll(() => ending).toHaveBeenCalled();
+  try {
+    return await work();
+  } finally {
+    leases.resolve();
+    await rebinding;
+  }
+}
+
 async function startOld(name: string, keys: number) {
   onTestFinished(async () => {
     vi.restoreAllMocks();
@@ -207,15 +222,11 @@ it("refuses a client's index that the members' release has emptied", async () =>
   await lead("served", b);
   await expect(mail.count()).rejects.toMatchObject({ ...NOT_READY, index: "mail" });
 
-  // Its shards keep the previous module until their read leases have ended.
-  const leases = Promise.withResolvers<void>();
-  const ending = vi.spyOn(LocalShards.prototype, "endReadLeases");
-  ending.mockReturnValueOnce(leases.promise);
-  const rollingBack = deploy(b, "served", lagging);
-  await expect.poll(() => ending).toHaveBeenCalled();
-  const counting = mail.count().finally(leases.resolve);
+  const counting = whileLeasesEnd(
+    () => deploy(b, "served", lagging),
+    () => mail.count(),
+  );
   await expect(counting).rejects.toMatchObject({ ...NOT_READY, index: "mail" });
-  await rollingBack;
 });
 
 it("admits no duplicate while a rolled-back leader still runs the new release", async () => {
@@ -223,17 +234,11 @@ it("admits no duplicate while a rolled-back leader still runs the new release", 
   await deploy(a, "returning", New);
   const isOnFirst = (await a.kv.listKeysInShard("returning_0")).length > 0;
   await lead("returning", ...(isOnFirst ? [c, a] : [a, c]));
-  const leases = Promise.withResolvers<void>();
-  const ending = vi.spyOn(LocalShards.prototype, "endReadLeases");
-  ending.mockReturnValueOnce(leases.promise);
-  const rollingBack = deploy(a, "returning", Old);
-  await expect.poll(() => ending).toHaveBeenCalled();
   const takers = range(0, 8).map((at) => old.at(`taker ${at}`));
-  const outcomes = await Promise.allSettled(
-    takers.map((it) => it.address("0@", { retry: 0, timeout: 1_000 })),
+  const outcomes = await whileLeasesEnd(
+    () => deploy(a, "returning", Old),
+    () => Promise.allSettled(takers.map((it) => it.address("0@", { retry: 0, timeout: 1_000 }))),
   );
-  leases.resolve();
-  await rollingBack;
   expect(outcomes.map(({ status }) => status)).toContain("rejected");
   for (const taker of takers) expect((await taker.get()) ?? {}).not.toHaveProperty("email");
 });
