@@ -102,7 +102,7 @@ it("supports keyv 6", async () => {
 });
 
 it("supports cache-manager", async () => {
-  const cache = createCache({ stores: [new Keyv({ store: store(), namespace: "managed" })] });
+  const cache = createCache({ stores: [new Keyv6({ store: store(), namespace: "managed" })] });
   let computed = 0;
   const price = () => cache.wrap("lamps", async () => ++computed * 10, { ttl: 60_000 });
   expect([await price(), await price()]).toEqual([10, 10]);

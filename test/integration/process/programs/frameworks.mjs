@@ -17,7 +17,7 @@ async function openStores() {
   return {
     keyv: new Keyv({ store: await openKeyvStore("keyv") }),
     "keyv-6": new Keyv6({ store: await openKeyvStore("keyv-6") }),
-    "cache-manager": createCache({ stores: [new Keyv({ store: await openKeyvStore("cache") })] }),
+    "cache-manager": createCache({ stores: [new Keyv6({ store: await openKeyvStore("cache") })] }),
     unstorage: createStorage({ driver: await openUnstorageDriver("items") }),
   };
 }
