@@ -3,6 +3,10 @@ import { afterEach, expect, it } from "vitest";
 import { endRuns, runChaos, type Settings } from "./run.ts";
 import { EARLIER } from "./support/chaos-node.ts";
 
+/** The time that a run gets beyond its length, since most loads finish their round of faults. */
+const FEW_FAULTS_MS_MAX = 600_000;
+const FULL_ROUND_MS_MAX = 3_600_000;
+
 interface ShortRun {
   /** The option of `npm run test:chaos` that selects the test. */
   readonly flag: string;
@@ -36,6 +40,6 @@ export function chaosTest(title: string, run: ShortRun): void {
       const settings = { seed, seconds, nodes, only: faults?.split(","), say: console.log };
       expect(await runChaos({ ...settings, ...run.workload }), repeat).toEqual([]);
     },
-    seconds * 3_000 + 600_000,
+    seconds * 3_000 + (faults === undefined ? FULL_ROUND_MS_MAX : FEW_FAULTS_MS_MAX),
   );
 }
