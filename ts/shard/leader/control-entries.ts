@@ -56,13 +56,13 @@ export class ControlEntries {
   }
 
   /**
-   * Lets pending bulk operations go first, unless they wait for a unique check. That may need this
-   * very entry, to open a received range or to complete an index.
+   * Lets pending bulk operations go first, unless they wait for other writes. A unique check may
+   * need this very entry, to open a received range or to complete an index.
    */
   private afterBulk(send: () => void): void {
     const { bulk, held } = this;
     if (!bulk.isBlocking) send();
-    else if (bulk.isBehindCheck && held.size === 0) {
+    else if (bulk.isBehindOthers && held.size === 0) {
       send();
       // The flush at the end of the turn would wait for them too.
       this.queues.flush();

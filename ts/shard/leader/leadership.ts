@@ -407,6 +407,8 @@ export class Leadership {
     this.isTurnWatched = false;
     if (this.isLeading && this.bulk.isBlocking) {
       this.bulk.hold(this.endTurn);
+      // A read may have started an expiry.
+      if (this.bulk.isBehindOthers) this.flushOrFail();
       return;
     }
     if (!this.isLeading) this.returnDeferred();

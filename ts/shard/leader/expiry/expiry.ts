@@ -343,7 +343,7 @@ export class QueryExpiry {
     // The batch in flight may be that expiry.
     if (!key.isReady) return false;
     clock.now();
-    if (bulk.isBlocking) {
+    if (bulk.isBlocking && !bulk.isBehindOthers) {
       this.onceFree(key, (known) => queues.catchUp(known));
       return false;
     }

@@ -27,8 +27,8 @@ interface BulkOperation {
   /** The progress of prefetching evicted keys into the page cache on another thread. */
   disk?: "is read" | "was read";
   alarms?: EarlierAlarms;
-  /** Whether it has run, although it may have to run again. */
-  hasStarted?: true;
+  /** Whether it is running, or its changes are being checked or replicated. */
+  isUnderWay?: boolean;
 }
 
 /**
@@ -56,9 +56,13 @@ export class BulkOperations {
     return this.waiting.length > 0;
   }
 
-  /** Whether no operation has started, and the first waits for another write's unique check. */
-  get isBehindCheck(): boolean {
-    return this.context.queues.isChecking && this.waiting[0]?.hasStarted !== true;
+  /**
+   * Whether the first operation waits for another write's unique check, or for a transaction. Those
+   * may in turn need an expiry or a control entry of this shard, which must then not wait.
+   */
+  get isBehindOthers(): boolean {
+    const { isChecking, held } = this.context.queues;
+    return (isChecking || held.size > 0) && this.waiting[0]?.isUnderWay !== true;
   }
 
   /** Defers work until no bulk operation is pending. */
@@ -91,8 +95,9 @@ export class BulkOperations {
     while (queues.isIdle && queues.held.size === 0) {
       const next = this.waiting[0];
       if (next === undefined || next.disk === "is read") break;
-      next.hasStarted = true;
+      next.isUnderWay = true;
       const [hasRun, added] = keys.addedBy(() => this.run(next));
+      next.isUnderWay = hasRun;
       const end = () => {
         if (hasRun) this.waiting.shift();
         // Keep scanned keys from displacing the application's working set.
