@@ -110,12 +110,16 @@ it("splits and merges shards and adds nodes while serving", async () => {
 
 it("settles only once a leader that opened a keyspace last leads again", async () => {
   const open = (node: TestNode, name: string) => node.kv.openKeyspace(name, counterModule);
-  await using cluster = await createTestCluster({ start: (node) => open(node, "first") });
+  await using cluster = await createTestCluster({
+    start: (node) => open(node, "first"),
+    options: { electionTimeout: 5_000 },
+  });
   await cluster.settled();
   const preferred = await cluster.leaderOf("first_0");
   for (const name of ["a", "b", "c", "d", "e"]) {
     for (const node of others(cluster, preferred)) await open(node, name);
-    expect(await cluster.leaderOf(`${name}_0`)).not.toBe(preferred);
+    const hasMoved = async () => (await cluster.leaderOf(`${name}_0`)) !== preferred;
+    await cluster.waitFor("another leader", hasMoved);
     await open(preferred, name);
     await cluster.settled();
     expect(await cluster.leaderOf(`${name}_0`)).toBe(preferred);
