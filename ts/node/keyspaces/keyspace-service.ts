@@ -412,7 +412,7 @@ export class KeyspaceService extends KeyspaceAccess {
   }
 
   /** Brings the local directory up to date with a no-op command. */
-  protected async catchUp(call?: CallSettings): Promise<void> {
+  async catchUp(call?: CallSettings): Promise<void> {
     await this.ports.command(emptyReport(Date.now()), call).catch((error) => {
       throw withOutcome(asError(error), "not applied");
     });

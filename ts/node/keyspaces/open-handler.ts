@@ -48,6 +48,7 @@ const OPEN: HandlerOptions = { fromClients: true, fromRoles: true };
 interface Registry {
   readonly adoption: Pick<PolicyAdoption, "opened">;
   syncIfRemoved(name: string): Promise<void>;
+  catchUp(): Promise<void>;
   create(
     name: string,
     policy: SplitMergePolicyFields,
@@ -121,19 +122,29 @@ export class OpenHandler {
     checkRight(role, "write", name);
     const wanted = checkIndexes(indexes);
     await this.registry.syncIfRemoved(name);
-    const entry = this.entry(name);
-    if (entry !== undefined && entry.settings.builtIn === undefined) {
-      const known = declaredIndexes(this.keyspaces.get(name).module);
-      const isAllowed = (index: IndexDefinition) =>
-        findIndex(entry, index.name) !== undefined ||
-        known.some((it) => it.name === index.name && isSameIndex(it, index));
-      const denied = wanted.find((index) => !isAllowed(index));
-      if (denied !== undefined) {
-        const message = `a client cannot add the index ${denied.name} to keyspace ${name}: declare it on the members first`;
-        throw refusal("ACCESS_DENIED", message, name);
-      }
+    // Another member may have only just added the keyspace or the index.
+    if (this.entry(name) === undefined || this.findUndeclared(name, wanted) !== undefined)
+      await this.registry.catchUp();
+    const denied = this.findUndeclared(name, wanted);
+    if (denied !== undefined) {
+      const message = `a client cannot add the index ${denied.name} to keyspace ${name}: declare it on the members first`;
+      throw refusal("ACCESS_DENIED", message, name);
     }
     await this.registry.addIndexes(name, wanted);
+  }
+
+  /** The first index of a custom keyspace that neither the directory nor this member's module has. */
+  private findUndeclared(
+    name: string,
+    wanted: readonly IndexDefinition[],
+  ): IndexDefinition | undefined {
+    const entry = this.entry(name);
+    if (entry === undefined || entry.settings.builtIn !== undefined) return undefined;
+    const known = declaredIndexes(this.keyspaces.get(name).module);
+    const isDeclared = (index: IndexDefinition) =>
+      findIndex(entry, index.name) !== undefined ||
+      known.some((it) => it.name === index.name && isSameIndex(it, index));
+    return wanted.find((index) => !isDeclared(index));
   }
 
   private openAs({ node, role }: Caller, request: OpenRequest): Promise<OpenReply> {

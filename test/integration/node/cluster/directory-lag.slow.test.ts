@@ -1,6 +1,7 @@
 /** Calls on a node whose directory replica lags behind keyspace changes made by other nodes. */
 import { expect, it, vi } from "vitest";
 import { DIRECTORY_NAME, type DirectoryState } from "../../../../ts/cluster/directory/state.ts";
+import { KeyspaceService } from "../../../../ts/node/keyspaces/keyspace-service.ts";
 import type { LocalKeyspaces } from "../../../../ts/node/keyspaces/local-keyspaces.ts";
 import { NodeWorkflowPorts } from "../../../../ts/node/wiring/workflow-ports.ts";
 import {
@@ -90,6 +91,31 @@ it("bindKeyspace accepts a different kind only after another node has removed th
   await behind.kv.registerKeyspace("kv", tallies, null, POLICY);
   expect(await counters.command("key", "add", PATIENT)).toBe(1);
 });
+
+it.each(["index", "keyspace"])(
+  "a client's declaration of an index finds the %s that another member has just added",
+  async (added) => {
+    await using cluster = await createTestCluster({
+      start: ({ kv }) => kv.bindKeyspace("kv", counterModule),
+    });
+    const { leader, behind, cutOff } = await rolesIn(cluster);
+    const { calls, nodeId } = coreOf(behind);
+    const declare = (name: string) =>
+      calls.call(nodeId, { type: "addIndexes", name: "kv", indexes: { [name]: [name] } }, 30_000);
+    if (added === "keyspace") cutOff();
+    await leader.kv.openKeyspace("kv", counterModule, null, POLICY);
+    if (added === "index") await cluster.settled().then(cutOff);
+    await leader.kv.createIndex("kv", "rank", ["rank"]);
+    // The leader can answer this lookup before the local replica has caught up.
+    using _ = vi.spyOn(KeyspaceService.prototype, "syncIfRemoved").mockImplementation(async () => {
+      setImmediate(() => cluster.heal());
+    });
+
+    await declare("rank");
+    await expect(declare("owner")).rejects.toMatchObject({ code: "ACCESS_DENIED" });
+    expect(await leader.kv.listIndexes("kv")).toMatchObject([{ name: "rank" }]);
+  },
+);
 
 it("opening an existing keyspace writes nothing to the directory", async () => {
   await using cluster = await createTestCluster({
