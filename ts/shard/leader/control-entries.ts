@@ -61,12 +61,8 @@ export class ControlEntries {
    */
   private afterBulk(send: () => void): void {
     const { bulk, held } = this;
-    if (!bulk.isBlocking) send();
-    else if (bulk.isBehindOthers && held.size === 0) {
-      send();
-      // The flush at the end of the turn would wait for them too.
-      this.queues.flush();
-    } else {
+    if (!bulk.isBlocking || (bulk.isBehindOthers && held.size === 0)) send();
+    else {
       held.add(send);
       bulk.hold(() => {
         held.delete(send);

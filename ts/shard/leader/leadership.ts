@@ -407,7 +407,7 @@ export class Leadership {
     this.isTurnWatched = false;
     if (this.isLeading && this.bulk.isBlocking) {
       this.bulk.hold(this.endTurn);
-      // A read may have started an expiry.
+      // An expiry or a transfer step may have passed the bulk operation.
       if (this.bulk.isBehindOthers) this.flushOrFail();
       return;
     }

@@ -1,7 +1,8 @@
-/** A unique check needs the expiry of a term's holder, so a bulk command that waits may not delay it. */
+/** A unique check may need an expiry or a transfer step, so a bulk command that waits delays neither. */
 import { afterEach, expect, it, vi } from "vitest";
 import { defineModel } from "../../../../ts/index.ts";
 import { ExpiryScanner, QueryExpiry } from "../../../../ts/shard/leader/expiry/expiry.ts";
+import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
 import { UniqueTerms } from "../../../../ts/shard/leader/unique/unique-terms.ts";
 import { BulkOperations } from "../../../../ts/shard/leader/write/bulk-operations.ts";
 import { openNode } from "../support/nodes.ts";
@@ -24,6 +25,9 @@ const User = defineModel({
       context.alarms = { set: context.now + TTL_MS };
     },
     touch() {},
+    mark(user) {
+      user.email += "!";
+    },
   },
   queries: { email: (user) => user.email },
   alarm(user) {
@@ -100,4 +104,26 @@ it("logs the expiry while a bulk command waits for a transaction", async () => {
     async () => expect(await users.query("former", "email")).toBeUndefined(),
   );
   expect(beganAtOnce).toBe(true);
+});
+
+it("begins a split while a bulk command waits for a transaction, and then reaches each key once", async () => {
+  const { kv, fleet } = await openNode();
+  const users = await kv.openKeyspace("users", User, { policy: { maxShards: 2 } });
+  const names = Array.from({ length: 16 }, (_, id) => `user ${id}`);
+  await Promise.all(names.map((name) => users.at(name).set(name)));
+  const steps = vi.spyOn(NativeShard.prototype, "step");
+  let split: Promise<unknown> | undefined;
+  await withBulkBehind(
+    () => kv.transaction((tx) => tx.at(users, "user 0").set(EMAIL)),
+    () => users.commandOnAllKeys("mark", { timeout: 20_000 }),
+    async () => {
+      split = fleet.admin.split("users_0");
+      const begin = () => steps.mock.calls.findIndex(([{ type }]) => type === "begin");
+      await eventually("the step", () => steps.mock.settledResults[begin()]?.type === "fulfilled");
+    },
+  );
+  await split;
+  expect(await users.shards()).toHaveLength(2);
+  const emails = await Promise.all(names.map((name) => users.at(name).email()));
+  expect(emails).toEqual(names.with(0, EMAIL).map((email) => `${email}!`));
 });
