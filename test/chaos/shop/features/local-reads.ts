@@ -6,29 +6,28 @@ import { CUSTOMERS } from "../models.ts";
 
 declare module "../journal.ts" {
   interface Events {
-    /** The last of consecutive reads with this result, which is the one that can be outdated. */
+    /** The last of a round's reads with this result, which is the most likely to be outdated. */
     counted: { customer: string; count: number; startedAt: number };
   }
 }
 
 const LOCAL = "answer a read under a lease";
-const READS = 10;
+const READS = 20;
 const PAUSE_MS = 30;
 
+/** Reads do not wait for each other, or a slow leader would keep their rate too low for a lease. */
 async function readOften({ shop, journal, now }: Caller, customer: string): Promise<void> {
-  let last: { count: number; startedAt: number } | undefined;
-  try {
-    for (let read = 0; read < READS; read++) {
-      const startedAt = now();
-      const count = (await shop.accounts.at(customer).depositCount()) ?? 0;
-      if (last !== undefined && last.count !== count)
-        journal.record("counted", { customer, ...last });
-      last = { count, startedAt };
-      await sleep(PAUSE_MS);
-    }
-  } finally {
-    if (last !== undefined) journal.record("counted", { customer, ...last });
-  }
+  const latestStart = new Map<number, number>();
+  const reads = Array.from({ length: READS }, async (_, at) => {
+    await sleep(at * PAUSE_MS);
+    const startedAt = now();
+    const count = (await shop.accounts.at(customer).depositCount()) ?? 0;
+    latestStart.set(count, Math.max(startedAt, latestStart.get(count) ?? startedAt));
+  });
+  await Promise.allSettled(reads);
+  for (const [count, startedAt] of latestStart)
+    journal.record("counted", { customer, count, startedAt });
+  await Promise.all(reads);
 }
 
 async function readAccounts(caller: Caller): Promise<void> {
