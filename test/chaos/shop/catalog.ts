@@ -1,6 +1,7 @@
 /** The articles, whose price is renamed and renamed back by one deployment after another. */
 import { defineModel, type KeyspaceOf, type RaftKVFunctions } from "raft-kv";
 import { z } from "zod";
+import type { Role } from "./journal.ts";
 
 export const ARTICLES = Array.from({ length: 24 }, (_, at) => `article ${at}`);
 export const OPENING_PRICE = 100;
@@ -63,14 +64,22 @@ function articleModel(field: PriceField) {
   });
 }
 
+interface Report {
+  readonly name: string;
+  readonly deployment: number;
+  readonly role: Role;
+}
+
 /** Paces the deployments: the next begins when every process runs the current one. */
 const Rollout = defineModel({
   initial: (_name: "articles") => ({ wanted: 0, running: {} as Record<string, number> }),
   commands: {
     /** Returns the deployment that the process should run. */
-    report(rollout, { name, deployment }: { name: string; deployment: number }) {
+    report(rollout, { name, deployment, role }: Report) {
       rollout.running[name] = deployment;
-      return rollout.wanted;
+      // A client may declare the second release's index only after a member has.
+      const isIndexNew = rollout.wanted === 1 && !Object.values(rollout.running).includes(1);
+      return role === "client" && isIndexNew ? 0 : rollout.wanted;
     },
     /** Returns whether this deployment was complete. */
     finish(rollout, deployment: number) {

@@ -12,6 +12,7 @@ export interface Caller {
   readonly journal: Journal;
   /** Stays the same when the process is restarted. */
   readonly name: string;
+  readonly role: Role;
   /** Whether some process may run 0.5.0. */
   readonly isMixed: boolean;
   /** The orders that this process has placed, oldest first. */

@@ -70,6 +70,7 @@ function newIdentity({ folder, name, role, undoneFrom = {} }: WorkloadSettings) 
   return {
     journal,
     name,
+    role,
     placed: [] as string[],
     newId: (kind: string) => `${kind}-${instance}.${count++}`,
     reach(milestone: string) {

@@ -11,8 +11,9 @@ const DEPLOYMENT_MS_MAX = 3_000;
 
 async function followRollout(caller: Caller, signal: AbortSignal): Promise<void> {
   const catalog = catalogOf(caller);
+  const { name, role } = caller;
   const report = (deployment = -1) =>
-    catalog.rollout.at("articles").report({ name: caller.name, deployment });
+    catalog.rollout.at("articles").report({ name, deployment, role });
   const wanted = await report(catalog.deployment);
   if (wanted !== catalog.deployment) {
     await catalog.deploy(wanted);
