@@ -114,7 +114,8 @@ export class Archive {
 
   /** Takes a copy with the CLI. The next `check` restores it. */
   async take(kind: "backup" | "export", node: ChaosNode, category?: string): Promise<void> {
-    const address = await node.call<string>("adminAddress");
+    const address = await node.call<string | null>("adminAddress");
+    if (address === null) throw new Error(`node ${node.index} is still starting`);
     const location = this.newLocation(kind);
     const next = kind === "export" ? EXPORTED[this.exports++ % EXPORTED.length] : undefined;
     const only = category === undefined ? next : "products";
