@@ -120,6 +120,7 @@ export class Leadership {
         this.bulk.advance();
       },
       failed: (error) => this.fail(error),
+      stepTimedOut: () => this.bulk.giveWay(),
       alarmFailed: (refusal, key) => context.failed(warningOf("an alarm", refusal, key)),
     });
     this.scanner = new ExpiryScanner({

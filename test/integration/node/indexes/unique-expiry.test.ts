@@ -3,6 +3,7 @@ import { afterEach, expect, it, vi } from "vitest";
 import { defineModel } from "../../../../ts/index.ts";
 import { ExpiryScanner, QueryExpiry } from "../../../../ts/shard/leader/expiry/expiry.ts";
 import { NativeShard } from "../../../../ts/shard/leader/native-shard.ts";
+import { CheckedBatches } from "../../../../ts/shard/leader/unique/checked-batches.ts";
 import { UniqueTerms } from "../../../../ts/shard/leader/unique/unique-terms.ts";
 import { BulkOperations } from "../../../../ts/shard/leader/write/bulk-operations.ts";
 import { openNode } from "../support/nodes.ts";
@@ -25,6 +26,9 @@ const User = defineModel({
       context.alarms = { set: context.now + TTL_MS };
     },
     touch() {},
+    claim(user) {
+      user.email = EMAIL;
+    },
     mark(user) {
       user.email += "!";
     },
@@ -126,4 +130,17 @@ it("begins a split while a bulk command waits for a transaction, and then reache
   expect(await users.shards()).toHaveLength(2);
   const emails = await Promise.all(names.map((name) => users.at(name).email()));
   expect(emails).toEqual(names.with(0, EMAIL).map((email) => `${email}!`));
+});
+
+it("lets the expiry go before all queued bulk commands once the first has needed it", async () => {
+  vi.spyOn(ExpiryScanner.prototype, "expect").mockReturnValue();
+  const users = await (await openNode()).kv.openKeyspace("users", User);
+  await Promise.all([users.at("former").borrow(EMAIL), users.at("next").set("")]);
+  await sleep(2 * TTL_MS);
+  const checks = vi.spyOn(CheckedBatches.prototype, "checkBulk");
+  const claim = () => users.commandOnAllKeys("claim", { timeout: 20_000 });
+  await Promise.all(Array.from({ length: 8 }, claim));
+  expect(await users.index("email").get(EMAIL)).toMatchObject({ key: "next" });
+  // One step gives way, and one takes the term. The others have nothing to insert.
+  expect(checks.mock.results.filter(({ value }) => value)).toHaveLength(2);
 });

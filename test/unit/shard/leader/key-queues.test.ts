@@ -73,6 +73,7 @@ function createQueues(
     ...{ observer: () => null, batchCommitted: ignore, becameIdle: ignore },
     ...{
       alarmFailed: ignore,
+      stepTimedOut: ignore,
       setWeight: ignore,
       resumed: ignore,
       madeProgress: workedOff,

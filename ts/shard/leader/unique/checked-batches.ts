@@ -24,6 +24,8 @@ import type { UniqueTerms } from "./unique-terms.ts";
 
 /** How long a bulk step's check is repeated. The step blocks its shard meanwhile. */
 const BULK_CHECK_MS_MAX = 1_000;
+/** The same while a term is contended, since the step may be blocking the work that would free it. */
+const BULK_CONTENTION_MS_MAX = 100;
 /**
  * Added to the wait for a round's replies for each term, since repeating a large probe cannot make
  * it faster. The channel gives up on an unresponsive node by itself.
@@ -249,6 +251,7 @@ export class CheckedBatches {
     const { epoch } = unique;
     const timeoutMs = window === null ? BULK_CHECK_MS_MAX : CHECK_MS_MAX;
     const deadline = new Deadline(timeoutMs);
+    const contention = window === null ? new Deadline(BULK_CONTENTION_MS_MAX) : deadline;
     let renewals = 0;
     for (let retries = 0; epoch === unique.epoch; retries++) {
       const entering = window?.enter(first.first?.sender) ?? true;
@@ -264,7 +267,7 @@ export class CheckedBatches {
       if (epoch !== unique.epoch) break;
       if (typeof outcome === "object") return outcome;
       this.ended(first);
-      if (deadline.isOver()) {
+      if ((outcome === "contended" ? contention : deadline).isOver()) {
         const isMerelySlow = outcome === "unanswered" && window?.isMoving;
         if (!isMerelySlow || renewals++ === RENEWALS_MAX) return timedOut(insertions);
         deadline.renew();

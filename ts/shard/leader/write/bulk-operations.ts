@@ -46,6 +46,8 @@ export class BulkOperations {
   private held: (() => void)[] = [];
   /** Whether abandoned entries may still be applied. */
   private isInDoubt = false;
+  /** Whether operations are refused until the blocked work has been released. */
+  private isGivingWay = false;
 
   constructor(context: BulkOperationsContext) {
     this.context = context;
@@ -72,13 +74,13 @@ export class BulkOperations {
 
   /** Queues an operation, which starts once the shard is idle. */
   add(call: Call, command: BulkCommand): void {
-    if (this.held.length > 0) {
-      // Blocked work goes first, or a stream of bulk operations would starve it.
-      this.hold(() => this.add(call, command));
-      return;
+    if (this.isGivingWay) this.context.settled(call, keyLocked());
+    // Blocked work goes first, or a stream of bulk operations would starve it.
+    else if (this.held.length > 0) this.hold(() => this.add(call, command));
+    else {
+      this.waiting.push({ call, command });
+      this.advance();
     }
-    this.waiting.push({ call, command });
-    this.advance();
   }
 
   /** Takes backup entries from the spool. If they went to another leader, the caller resends them. */
@@ -112,6 +114,16 @@ export class BulkOperations {
       if (this.isBlocking) this.hold(work);
       else work();
     }
+    this.isGivingWay = false;
+  }
+
+  /**
+   * Lets the blocked work follow the running operation, which has failed for lack of it. Each
+   * operation in between could block the shard for as long again, so their senders retry.
+   */
+  giveWay(): void {
+    this.isGivingWay = true;
+    for (const { call } of this.waiting.splice(1)) this.context.settled(call, keyLocked());
   }
 
   /** Asks the senders of operations that have not started to retry, which unblocks the shard. */
@@ -123,6 +135,7 @@ export class BulkOperations {
     this.waiting.length = 0;
     this.held = [];
     this.isInDoubt = true;
+    this.isGivingWay = false;
   }
 
   /** Returns `false` if the operation must run again after the work that it has just started. */

@@ -106,6 +106,8 @@ export interface KeyQueuesContext
   /** Reports that commands ran after waiting for a value or for event-loop time. */
   resumed(): void;
   failed(error: unknown): void;
+  /** Reports that the unique check of a bulk step has ended without a decision. */
+  stepTimedOut(): void;
 }
 
 const NO_CALLS: readonly Call[] = [];
@@ -483,6 +485,7 @@ export class KeyQueues {
       if (refusal === null) return propose();
       for (const key of done) this.runAgain(key);
       this.context.settled(call, refusal);
+      if (verdict.type === "timedOut") this.context.stepTimedOut();
     };
     if (this.checks.checkBulk(done, conclude)) this.sessions.clear();
     else propose();
