@@ -455,14 +455,18 @@ export class ShardTransactions {
     return true;
   }
 
-  /** A bulk operation goes first, unless it is waiting for this request's reservation. */
+  /**
+   * A bulk operation goes first, unless it is waiting for this request's reservation. It waits for
+   * all keys, so only a request that may wait for a key may wait for it.
+   */
   private enqueue(pending: PendingRequest): void {
     const { bulk, puts } = this.context;
     if (!puts.excludes(() => this.later(() => this.enqueue(pending)))) return;
     const isAwaited =
       pending.reservation !== undefined && this.reservations.has(pending.reservation);
-    if (bulk.isBlocking && !isAwaited) bulk.hold(() => this.claim(pending));
-    else this.claim(pending);
+    if (!bulk.isBlocking || isAwaited) this.claim(pending);
+    else if (isInLockOrder(pending)) bulk.hold(() => this.claim(pending));
+    else this.refuse(pending, retryFor("locked"));
   }
 
   private claim(pending: PendingRequest): void {
@@ -486,15 +490,11 @@ export class ShardTransactions {
     if (reservation !== undefined && isFinal) this.reservations.end(reservation);
   }
 
-  /** Parallel prepares and holders of reservations could deadlock if they waited for a key. */
-  private wouldWaitOutOfOrder(
-    { request, reservation }: PendingRequest,
-    keys: CachedKey[],
-  ): boolean {
-    if (request.type === "reserve") return false;
-    if (reservation !== undefined)
-      return this.locks.areContended(this.reservations.missing(reservation, keys));
-    return request.type === "prepare" && !request.waits && this.locks.areContended(keys);
+  private wouldWaitOutOfOrder(pending: PendingRequest, keys: CachedKey[]): boolean {
+    if (isInLockOrder(pending)) return false;
+    const { reservation } = pending;
+    const wanted = reservation === undefined ? keys : this.reservations.missing(reservation, keys);
+    return this.locks.areContended(wanted);
   }
 
   /** Tells whether a further value keeps the request's transaction within the memory limit. */
@@ -974,6 +974,12 @@ export class ShardTransactions {
     if (stuck.size > 0) bulk.refuseWaiting();
     for (const key of stuck) returnWaitingCommands(key);
   }
+}
+
+/** Parallel prepares and holders of reservations could deadlock if they waited for a key. */
+function isInLockOrder({ request, reservation }: PendingRequest): boolean {
+  if (request.type === "reserve") return true;
+  return reservation === undefined && (request.type !== "prepare" || request.waits);
 }
 
 /** A request from its arrival to its reply. */
