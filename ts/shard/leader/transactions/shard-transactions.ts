@@ -323,11 +323,22 @@ export class ShardTransactions {
     return this.beginPause("handoff", milliseconds);
   }
 
-  /** Frees the reserved keys that have moved away, whose cached values must not outlive that. */
+  /**
+   * Frees the reserved keys that have moved away, whose cached values must not outlive that. A claim
+   * on such a key is never granted, so its request must give up the keys that it has.
+   */
   rangeChanged(): void {
     const { reservations, context } = this;
-    if (!reservations.isEmpty)
-      this.later(() => reservations.endWith(({ hash }) => !context.shard.owns(hash)));
+    if (reservations.isEmpty && this.pending.size === 0) return;
+    const isLost = ({ hash }: CachedKey) => !context.shard.owns(hash);
+    this.later(() => {
+      for (const pending of this.pending) {
+        const { hold } = pending;
+        if (hold?.isComplete === false && hold.keys.some(isLost))
+          this.refuse(pending, retryFor("moved"));
+      }
+      reservations.endWith(isLost);
+    });
   }
 
   /** Starts leading, with the intents and records of earlier leaders. */
