@@ -9,6 +9,9 @@ import type { BulkOperations } from "./write/bulk-operations.ts";
 import type { KeyQueues } from "./write/key-queues.ts";
 import type { ControlSection } from "./write/proposals.ts";
 
+/** How often entries that wait for a bulk operation check whether they may pass it by now. */
+const PASSING_POLL_MS = 20;
+
 /** Proposes transfer steps and entries that stand alone, after any bulk operation. */
 export class ControlEntries {
   private readonly context: LeaderContext;
@@ -19,11 +22,21 @@ export class ControlEntries {
   private readonly pending = new Set<() => void>();
   /** The entries that wait for bulk operations. Later ones must not overtake them. */
   private readonly held = new Set<() => void>();
+  private timer: NodeJS.Timeout | undefined;
+  /** Runs work outside an engine event, and proposes its entries. */
+  private readonly run: (work: () => void) => void;
 
   /** The transfer steps that may be in the log, and whose results have yet to arrive. */
   stepsInFlight = 0;
 
-  constructor(context: LeaderContext, queues: KeyQueues, bulk: BulkOperations, clock: ShardClock) {
+  constructor(
+    context: LeaderContext,
+    queues: KeyQueues,
+    bulk: BulkOperations,
+    clock: ShardClock,
+    run: ControlEntries["run"],
+  ) {
+    this.run = run;
     this.context = context;
     this.queues = queues;
     this.bulk = bulk;
@@ -64,11 +77,22 @@ export class ControlEntries {
     if (!bulk.isBlocking || (bulk.isBehindOthers && held.size === 0)) send();
     else {
       held.add(send);
-      bulk.hold(() => {
-        held.delete(send);
-        send();
-      });
+      bulk.hold(() => held.delete(send) && send());
+      this.watchHeld();
     }
+  }
+
+  /** A bulk operation may begin to wait for others at any time, also after an entry has been held. */
+  private watchHeld(): void {
+    const { bulk, held } = this;
+    this.timer ??= setTimeout(() => {
+      this.timer = undefined;
+      if (held.size === 0) return;
+      if (!bulk.isBehindOthers) return this.watchHeld();
+      this.run(() => {
+        for (const send of held) if (held.delete(send)) send();
+      });
+    }, PASSING_POLL_MS).unref();
   }
 
   private sendStep(step: StepCommand, onResult: (effect: unknown) => void): void {

@@ -158,7 +158,9 @@ export class Leadership {
         context.failed(warningOf(`a command on all keys, on ${count} of them`, refusal)),
     });
     const { queues, bulk, clock } = this;
-    this.control = new ControlEntries(context, queues, bulk, clock);
+    this.control = new ControlEntries(context, queues, bulk, clock, (work) =>
+      this.runOutsideEvent(work),
+    );
     this.dispatcher = new Dispatcher(context, queues, bulk, clock, (step) => this.step(step));
     this.intake = new Intake({
       take: (call, isForHost) => this.dispatcher.dispatchForwarded(call, isForHost),
