@@ -123,12 +123,12 @@ export class BulkOperations {
    */
   giveWay(): void {
     this.isGivingWay = true;
-    for (const { call } of this.waiting.splice(1)) this.context.settled(call, keyLocked());
+    this.refuseWaiting(1);
   }
 
-  /** Asks the senders of operations that have not started to retry, which unblocks the shard. */
-  refuseWaiting(): void {
-    for (const { call } of this.waiting.splice(0)) this.context.settled(call, keyLocked());
+  /** Asks the senders of the waiting operations to retry, except for the first `kept` of them. */
+  refuseWaiting(kept = 0): void {
+    for (const { call } of this.waiting.splice(kept)) this.context.settled(call, keyLocked());
   }
 
   clear(): void {
