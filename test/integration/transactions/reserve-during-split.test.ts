@@ -1,8 +1,8 @@
 /** A queued `reserve` has no time limit on the leader, so it must not wait for a key that has left. */
 import { afterEach, expect, it, vi } from "vitest";
-import { TransactionRouter } from "../../../ts/calls/transactions/router.ts";
 import { KeyReservations } from "../../../ts/shard/leader/transactions/key-reservations.ts";
 import { ShardTransactions } from "../../../ts/shard/leader/transactions/shard-transactions.ts";
+import { coreOf } from "../node/support/internals.ts";
 import { counterModule } from "../node/support/modules.ts";
 import { openNode } from "../node/support/nodes.ts";
 
@@ -15,16 +15,17 @@ it("refuses a queued reserve once some of its keys have moved", async () => {
   vi.spyOn(ShardTransactions.prototype, "pauseForHandoff").mockReturnValue(null);
   // Nobody renews the test's reservations.
   vi.spyOn(KeyReservations.prototype, "expire").mockReturnValue();
-  const { kv, fleet } = await openNode();
+  const node = await openNode();
+  const { kv, fleet } = node;
   const counters = await kv.openKeyspace("counters", counterModule, null, { maxShards: 2 });
-  const sent = vi.spyOn(TransactionRouter.prototype, "send");
+  const router = coreOf(node).transactionRouter;
+  const sent = vi.spyOn(router, "send");
   const addToAll = () => {
     const operation = kv.atomic();
     for (const key of KEYS) operation.command(counters, key, "add");
     return operation.commit();
   };
   await addToAll();
-  const router = sent.mock.contexts[0] as TransactionRouter;
   const [group] = sent.mock.calls[0]!;
   const keys = KEYS.map((key) => [key, []] as const);
   const reserve = (turn: number) => router.send(group, { type: "reserve", keys, turn }, 0);
