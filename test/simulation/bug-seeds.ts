@@ -1,7 +1,6 @@
 /**
- * The seeds with which the simulation finds each injected bug. `npm run test:slow` runs only the
- * stored seed. `npm run test:long` searches if that one is stale, and `npm run test:seeds` also
- * stores what it finds.
+ * The seeds with which the simulation finds each injected bug. A test runs only its stored seed,
+ * so a stale one fails in every suite. `npm run test:seeds` searches for another, and stores it.
  */
 import { appendFileSync, readFileSync } from "node:fs";
 import { test } from "vitest";
@@ -11,8 +10,7 @@ import { messageOf } from "./harness.ts";
 const FILE = new URL("bug-seeds.txt", import.meta.url);
 const SEARCHED = Array.from({ length: 100 }, (_, at) => at + 1);
 
-const isStoring = process.env.RAFT_KV_STORE_SEEDS !== undefined;
-const isSearching = isStoring || process.env.RAFT_KV_TEST_LONG !== undefined;
+const isSearching = process.env.RAFT_KV_STORE_SEEDS !== undefined;
 
 /** A bug, how to inject it, and the expected failure message. */
 export interface InjectedBug {
@@ -40,7 +38,7 @@ export function detects<Bug extends InjectedBug>(
       for (const seed of new Set([...storedSeeds(bug.name), ...(isSearching ? SEARCHED : [])])) {
         const found = await simulate(seed, bug).then(() => "no violation", messageOf);
         if (bug.violation.test(found)) {
-          if (isStoring) appendFileSync(FILE, `${seed} ${bug.name}\n`);
+          if (isSearching) appendFileSync(FILE, `${seed} ${bug.name}\n`);
           return;
         }
         misses.push(`seed ${seed}: ${found.split("\n", 1)}`);

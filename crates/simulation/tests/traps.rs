@@ -1,7 +1,7 @@
 //! Tests the simulation itself: it must detect each deliberately injected bug.
 //!
-//! `npm run test:slow` runs only the stored seed of each trap. `npm run test:long` searches if that
-//! one is stale, and `npm run test:seeds` also stores what it finds.
+//! A test runs only the stored seed of its trap, so a stale one fails in every suite.
+//! `npm run test:seeds` searches for another, and stores it.
 
 use std::io::Write;
 
@@ -39,8 +39,7 @@ fn store_seed(trap: &str, seed: u64) {
 /// Asserts that a seed ends in one of `violations`, and that it passes with the safeguard enabled.
 fn assert_detected(trap: Trap, steps: u32, violations: &[&str]) {
     let name = format!("{trap:?}");
-    let is_storing = std::env::var_os("RAFT_KV_STORE_SEEDS").is_some();
-    let is_searching = is_storing || std::env::var_os("RAFT_KV_TEST_LONG").is_some();
+    let is_searching = std::env::var_os("RAFT_KV_STORE_SEEDS").is_some();
     let (searched, problem) = if is_searching {
         (SEARCHED_SEEDS, "no seed finds the bug")
     } else {
@@ -67,7 +66,7 @@ fn assert_detected(trap: Trap, steps: u32, violations: &[&str]) {
         ..plan(seed)
     };
     assert_eq!(simulate(guarded).outcome, Outcome::Passed, "seed {seed}");
-    if is_storing {
+    if is_searching {
         store_seed(&name, seed);
     }
 }
