@@ -91,7 +91,8 @@ export class Coordinator implements Committer {
 
   /** Waits for this node's earlier commands on the keys, to keep the call order. */
   afterCommands(keys: readonly PlannedKey[], limit: TimeLimit): Promise<unknown> | undefined {
-    return this.client.hasCommands ? limit.wait(this.client.afterCommands(keys)) : undefined;
+    const earlier = this.client.afterCommands(keys);
+    return earlier && limit.wait(earlier);
   }
 
   /**

@@ -390,10 +390,12 @@ export class CallbackRun {
   readonly readKeys: Set<PlannedKey> = new Set();
   /** Whether a follower's replica has answered a step, so that even a single read may be stale. */
   hasUsedReplica = false;
-  /** Whether a key has changed between two calls on it, or stayed locked. */
+  /** Whether a key has changed between two calls on it, stayed locked, or has `skippedWrites`. */
   isOutdated = false;
   /** Whether a key stayed locked before it was even read. */
   wasBlocked = false;
+  /** The node's earlier writes that it has not waited for. The next run must follow them. */
+  readonly skippedWrites: Promise<unknown>[] = [];
   readonly queued: QueuedCallback | undefined;
   private readonly context: RunContext;
   private readonly knownSteps = new KnownSteps();
@@ -581,14 +583,27 @@ export class CallbackRun {
 
   /** Runs work after the key's earlier calls, and the first after the node's earlier writes. */
   private inOrder(key: PlannedKey, work: () => unknown): Promise<unknown> {
-    // An earlier run has waited for them. Those sent since may be queued behind the reservation.
-    const hasWaited = this.queued !== undefined && this.context.known.find(key) !== undefined;
-    const previous = this.tails.get(key) ?? (hasWaited ? undefined : this.afterWrites(key));
+    const previous = this.tails.get(key) ?? this.beforeFirstUse(key);
     const result = Promise.resolve(previous).then(work);
     const settled = () => void this.unsettled.delete(result);
     this.unsettled.add(result);
     this.tails.set(key, result.then(settled, settled));
     return result;
+  }
+
+  /**
+   * The node's writes may be queued behind the batch's reservation, so its callbacks never wait for
+   * them. A run that would have to goes on only to find its other keys.
+   */
+  private beforeFirstUse(key: PlannedKey): Promise<unknown> | undefined {
+    const { queued, context } = this;
+    const hasWaited = queued !== undefined && context.known.find(key) !== undefined;
+    const writes = hasWaited ? undefined : this.afterWrites(key);
+    if (writes === undefined || queued?.reservation === undefined) return writes;
+    this.isOutdated = true;
+    writes.catch(() => undefined);
+    this.skippedWrites.push(writes);
+    return undefined;
   }
 
   private afterWrites(key: PlannedKey): Promise<unknown> | undefined {
@@ -670,6 +685,7 @@ export class InteractiveRun extends TransactionRun {
       this.recordLoss(run);
       const startsReserving = this.reserves && queued === undefined;
       await this.backOff("outdated", startsReserving);
+      for (const writes of run.skippedWrites) await writes;
     }
   }
 

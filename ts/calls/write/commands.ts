@@ -277,13 +277,11 @@ export class CommandSender {
     this.requests.take(request);
   }
 
-  /** Whether any command is unsettled. */
-  get hasCommands(): boolean {
-    return this.inFlight > this.reserved;
-  }
-
-  /** Resolves once the commands called so far on these keys have settled. */
-  afterCommands(keys: readonly { route: number; identity: KeyIdentity }[]): Promise<unknown> {
+  /** Resolves once the commands called so far on these keys have settled. `undefined`: there are none. */
+  afterCommands(
+    keys: readonly { route: number; identity: KeyIdentity }[],
+  ): Promise<unknown> | undefined {
+    if (this.inFlight <= this.reserved) return undefined;
     this.flush();
     const lanes = new Set(keys.map(({ route, identity }) => laneName(route, identity)));
     const earlier = this.pending.onKeys(new Set(keys.map(({ route }) => route)), lanes);
@@ -295,7 +293,7 @@ export class CommandSender {
           resolve();
         };
       });
-    return Promise.all(earlier.map(settled));
+    return earlier.length === 0 ? undefined : Promise.all(earlier.map(settled));
   }
 
   /** Rejects a command before submission and counts the failure. */
